@@ -62,7 +62,7 @@ actor MembershipActor {
         guard awaitsWord else { return handle(.join(seeds: contacts)) }
         _ = node.scheduler.schedule(after: Limits.wordPatience) { [self] in
             // Whoever has its name is being asked.
-            onLoop { actor in if actor.node.colleagues.views.onLoop({ $0.successor == nil }) { actor.begin() } }
+            onLoop { actor in if actor.node.views.successor == nil { actor.begin() } }
         }
     }
 
@@ -76,7 +76,7 @@ actor MembershipActor {
     /// The cluster that the registry knows, if it does. Its word counts as long as this node is in none: where one of its members was, a node
     /// of another cluster may answer by now.
     func registryNames(_ cluster: ClusterID?) {
-        guard node.colleagues.views.onLoop({ $0.view == nil }) else { return }
+        guard node.view == nil else { return }
         if let cluster { handle(.viewChanged(number: 0, of: cluster)) }
         begin()
     }
@@ -105,7 +105,7 @@ actor MembershipActor {
 
     func receive(_ bytes: ArraySlice<UInt8>, from address: Address) {
         // An answer would tell of it.
-        if awaitsWord, node.colleagues.views.onLoop({ $0.view != nil }) { return }
+        if awaitsWord, node.view != nil { return }
         do throws(GossipRefusal) {
             handle(.received(try codec.decode(bytes), from: address))
         } catch .version(let version) {
@@ -153,15 +153,15 @@ actor MembershipActor {
             node.logger.info(
                 "member \(record.state)",
                 metadata: ["member": "\(record.id)", "was": "\(was.map { "\($0)" } ?? "unknown")"])
-            node.colleagues.views.onLoop { $0.membershipChanged() }
+            node.views.membershipChanged()
         case .loadChanged(let id, let load, let viewNumber):
             node.colleagues.workers.onLoop { $0.learn(load, of: id) }
             if load.isDraining {
                 version += 1
-                node.colleagues.fence.onLoop { $0.stopped([id]) }
+                node.fence.stopped([id])
             }
             if let profile = machine.member(id.name)?.profile {
-                node.colleagues.views.onLoop { $0.heard(viewNumber, from: id.name, address: profile.peer) }
+                node.views.heard(viewNumber, from: id.name, address: profile.peer)
             }
         case .pushPull(let id):
             pushPull(id)
@@ -169,15 +169,15 @@ actor MembershipActor {
             node.distances.measured(duration, to: id.name)
         case .declaredDead(let accuser):
             node.logger.warning("declared dead", metadata: ["by": "\(accuser)"])
-            node.colleagues.views.onLoop { $0.returnUnderNewGeneration() }
+            node.views.returnUnderNewGeneration()
         case .outlived(let former):
             node.logger.warning(
                 "the clock was set back: an earlier process of this name began later",
                 metadata: ["earlier": "\(former)"])
-            node.colleagues.views.onLoop { $0.returnUnderNewGeneration(above: former.generation) }
+            node.views.returnUnderNewGeneration(above: former.generation)
         case .nameTaken(let other):
-            let address = node.colleagues.views.onLoop { $0.view?.member(other)?.profile.peer }
-            node.colleagues.views.onLoop { $0.stopAsReplaced(by: other, at: address) }
+            let address = node.view?.member(other)?.profile.peer
+            node.views.stopAsReplaced(by: other, at: address)
         case .left:
             finishLeaving()
         }

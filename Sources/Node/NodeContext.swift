@@ -11,11 +11,12 @@ import Synchronization
 final class NodeContext: Sendable {
     let configuration: NodeConfiguration
     let scheduler: any Scheduler
+    let loop: NodeLoop
     let transport: any PeerTransport
     let registry: any Registry
     let volume: any Volume
     /// For large results.
-    let results: any Volume
+    let resultFiles: any Volume
     /// When the loop last turned. From any thread.
     let lastTurn: @Sendable () -> Instant
     /// On the loop.
@@ -59,6 +60,7 @@ final class NodeContext: Sendable {
         /// Of all of them.
         var typesOfOthers: Set<String> = []  // Bound: `taskTypes`.
         var typesOfWorkers: Set<String> = []  // Bound: `Limits.workerTypes`.
+        var view: View?
         var settings: ClusterSettings?
         var seeds: [Seed]
 
@@ -78,11 +80,12 @@ final class NodeContext: Sendable {
         self.configuration = configuration
         self.profile = profile
         scheduler = platform.scheduler
+        loop = NodeLoop(platform.scheduler)
         began = platform.scheduler.now
         transport = platform.transport
         registry = platform.registry
         volume = platform.volume
-        results = platform.results
+        resultFiles = platform.results
         lastTurn = platform.lastTurn
         turns = platform.turns
         discard = platform.discard
@@ -112,7 +115,13 @@ final class NodeContext: Sendable {
         set { shared.withLock { $0.seeds = newValue } }
     }
 
-    /// Of the view that is installed; nil: there is none.
+    /// The view that is installed, or that the disk had when this process began.
+    var view: View? {
+        get { shared.withLock { $0.view } }
+        set { shared.withLock { $0.view = newValue } }
+    }
+
+    /// Of the view that this process has installed; nil: there is none.
     var settings: ClusterSettings? {
         get { shared.withLock { $0.settings } }
         set { shared.withLock { $0.settings = newValue } }
@@ -226,46 +235,4 @@ final class NodeContext: Sendable {
     }
     /// How often a link came or went.
     var linkChanges: UInt64 { shared.withLock { $0.linkChanges } }
-}
-
-/// The actors of a node. A class, since it is looked at with every call from one to another: a value of nine references is
-/// nine references to count.
-final class Colleagues: Sendable {
-    let membership: MembershipActor
-    let views: ViewKeeper
-    let queue: LocalQueue
-    let replicas: Replicas
-    let ledgers: LedgerKeeper
-    let fence: PermitKeeper
-    let workers: WorkerPool
-    let archive: ResultArchive
-    let results: ResultStore
-    let desk: WorkerDesk
-    let chronicle: Chronicle
-    let node: NodeCore
-
-    init(
-        membership: MembershipActor, views: ViewKeeper, queue: LocalQueue, replicas: Replicas, ledgers: LedgerKeeper,
-        fence: PermitKeeper, workers: WorkerPool, archive: ResultArchive, results: ResultStore, desk: WorkerDesk,
-        chronicle: Chronicle, node: NodeCore
-    ) {
-        self.membership = membership
-        self.views = views
-        self.queue = queue
-        self.replicas = replicas
-        self.ledgers = ledgers
-        self.fence = fence
-        self.workers = workers
-        self.archive = archive
-        self.results = results
-        self.desk = desk
-        self.chronicle = chronicle
-        self.node = node
-    }
-}
-
-extension Actor {
-    /// Calls an actor of the same loop, at once and in place. Traps off the loop.
-    @inline(__always)
-    nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value { assumeIsolated(body) }
 }

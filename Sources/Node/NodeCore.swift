@@ -61,11 +61,11 @@ package final class NodeCore: Sendable {
 
     /// Listens to peers and gossip, and begins to join. Returns before the node is a member: `service.unreadiness` tells.
     package func start() async throws {
-        await context.colleagues.ledgers.open()
+        await context.colleagues.ledgers.open(on: context.loop)
         // Before any primary can ask.
-        await onLoop { [actors = context.colleagues] in
-            guard let view = actors.views.onLoop({ $0.view }) else { return }
-            actors.replicas.onLoop { $0.recall(view) }
+        await onLoop { [context] in
+            guard let view = context.view else { return }
+            context.replicas.recall(view)
         }
         _ = try await context.transport.start(delegate: Switchboard(context))
         try await onLoop { [self] in
@@ -73,16 +73,16 @@ package final class NodeCore: Sendable {
             let channel = try platform.openGossip(
                 { bytes, address in actors.membership.onLoop { $0.receive(bytes, from: address) } },
                 { address in actors.membership.onLoop { $0.handle(.portUnreachable(address)) } })
-            platform.observePauses(Limits.fencePause) { gap in actors.fence.onLoop { $0.paused(for: gap) } }
+            platform.observePauses(Limits.fencePause) { [context] gap in context.fence.paused(for: gap) }
             actors.membership.onLoop { $0.start(channel) }
-            actors.views.onLoop { $0.start() }
-            actors.fence.onLoop { $0.start() }
+            context.views.start()
+            context.fence.start()
             actors.queue.onLoop { $0.start() }
             actors.workers.onLoop { $0.start() }
             actors.archive.onLoop { $0.start() }
-            actors.results.onLoop { $0.start() }
+            context.results.start()
             actors.desk.onLoop { $0.start() }
-            actors.chronicle.onLoop { $0.start() }
+            context.chronicle.start()
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
     }
@@ -106,13 +106,13 @@ package final class NodeCore: Sendable {
         // Twice in a row: a voter that had not heard of the drain may just be giving this node a new ledger.
         var done = 0
         while done < 2, context.now < deadline {
-            let isDone = await onLoop {
+            let isDone = await onLoop { [context] in
                 // Without anybody to commit with, outcomes cannot be settled: nothing is left to wait for but the handlers.
                 let isSettled = actors.workers.onLoop {
-                    $0.isIdle || !$0.isBusy && !actors.views.onLoop { $0.hasCompany }
+                    $0.isIdle || !$0.isBusy && !context.views.hasCompany
                 }
-                return isSettled && !actors.views.onLoop { $0.isNeeded } && actors.archive.onLoop { $0.isIdle }
-                    && (actors.results.onLoop { $0.count == 0 } || !actors.views.onLoop { $0.hasCompany })
+                return isSettled && !context.views.isNeeded && actors.archive.onLoop { $0.isIdle }
+                    && (context.results.count == 0 || !context.views.hasCompany)
             }
             done = isDone ? done + 1 : 0
             // A state to be reached, looked at twenty times a second: nobody is waiting for the result more urgently.
@@ -127,19 +127,19 @@ package final class NodeCore: Sendable {
     /// Stops the actors, makes the journal durable, and closes the links. The loop has to run until this returns.
     package func stop() async {
         let actors = context.colleagues
-        await onLoop { [registry = context.registry] in
+        await onLoop { [context] in
             actors.archive.onLoop { $0.stop() }
-            actors.results.onLoop { $0.stop() }
+            context.results.stop()
             actors.desk.onLoop { $0.stop() }
-            actors.chronicle.onLoop { $0.stop() }
+            context.chronicle.stop()
             actors.workers.onLoop { $0.stop() }
-            actors.fence.onLoop { $0.stop() }
+            context.fence.stop()
             actors.queue.onLoop { $0.stop() }
-            actors.views.onLoop { $0.stop() }
+            context.views.stop()
             actors.membership.onLoop { $0.stop() }
-            registry.stop()
+            context.registry.stop()
         }
-        await actors.ledgers.close()
+        await actors.ledgers.close(on: context.loop)
         await context.transport.shutdown()
     }
 
@@ -215,14 +215,14 @@ extension NodeCore {
     package var profile: MemberProfile { context.profile }
 
     /// The view that is installed.
-    package var view: View? { context.colleagues.views.onLoop { $0.view } }
+    package var view: View? { context.view }
 
-    package var isConfirmed: Bool { context.colleagues.views.onLoop { $0.isConfirmed } }
+    package var isConfirmed: Bool { context.views.isConfirmed }
 
     /// Whether it would start a task now: the view lists it, a majority lets it, and it does not drain.
     package var mayStart: Bool {
         isConfirmed && !context.colleagues.queue.onLoop { $0.isDraining }
-            && context.colleagues.fence.onLoop { $0.isValid }
+            && context.fence.isValid
     }
 
     /// The ledgers that this node serves: term, what it knows to be committed, and the tasks.
@@ -245,10 +245,10 @@ extension NodeCore {
     }
 
     /// The copies that this node keeps as a backup, ascending.
-    package var copies: [LedgerCopy] { context.colleagues.replicas.onLoop { $0.copies } }
+    package var copies: [LedgerCopy] { context.replicas.copies }
 
     /// Bytes that it holds and has not written yet.
-    package var unwrittenBytes: Int { context.colleagues.ledgers.onLoop { $0.journal.status.bufferedBytes } }
+    package var unwrittenBytes: Int { context.ledgers.journal.status.bufferedBytes }
 
     /// Whom it knows, itself among them, and whether they live.
     package var membersKnown: [(id: NodeID, isLiving: Bool)] {
@@ -269,7 +269,7 @@ extension NodeCore {
         }
         let others = [
             "copied tasks": copies.reduce(0) { $0 + $1.state.tasks.count }, "ledgers": view?.ledgers.count ?? 0,
-            "journal bytes": context.colleagues.ledgers.onLoop { $0.journal.status.bytesOnDisk },
+            "journal bytes": context.ledgers.journal.status.bytesOnDisk,
         ]
         return queue.merging(others, uniquingKeysWith: { first, _ in first })
     }

@@ -93,7 +93,7 @@ actor ResultArchive {
     }
 
     private func happened(_ event: RegistryEvent) {
-        node.colleagues.views.onLoop { $0.registryChanged(event) }
+        node.views.registryChanged(event)
         switch event {
         case .connected(let isFresh):
             claimAt = node.now + Limits.registryNotice
@@ -196,7 +196,7 @@ actor ResultArchive {
     /// Most of them, since a first seed that comes back with an empty disk to a network that is cut must not take the
     /// silence for a beginning.
     private func foundIfNeeded() {
-        guard cluster == nil, node.colleagues.views.onLoop({ $0.view == nil }), !knowsCluster else { return }
+        guard cluster == nil, node.view == nil, !knowsCluster else { return }
         if node.registry.storesResults {
             guard node.registry.isConnected, node.now >= claimAt else { return }
             if claimedAt.map({ node.now - $0 > Limits.founderTTL + .seconds(1) }) ?? true { claimedAt = node.now }
@@ -217,7 +217,7 @@ actor ResultArchive {
         }
     }
 
-    private func found() { node.colleagues.views.onLoop { $0.found(candidate) } }
+    private func found() { node.views.found(candidate) }
 
     /// Somebody is in a cluster already, even if nothing has been heard of it for a while: this node will be asked into it.
     private var knowsCluster: Bool {
@@ -277,7 +277,7 @@ actor ResultArchive {
                     archive.node.logger.error(
                         "the registry belongs to another cluster of the same name",
                         metadata: ["ours": "\(cluster)", "theirs": "\(other)"])
-                    let isAlone = archive.node.colleagues.views.onLoop { $0.view?.members.count == 1 }
+                    let isAlone = archive.node.view?.members.count == 1
                     if isAlone, cluster == archive.candidate {
                         archive.node.colleagues.node.stopBecause(
                             "it has founded a cluster beside another one of the same name (\(other)); remove its data folder, "
@@ -403,7 +403,7 @@ actor ResultArchive {
 
     /// As `GET /api/tasks/{id}` shows it, with the cluster's id before it.
     private func document(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) -> [UInt8] {
-        let view = node.colleagues.views.onLoop { $0.view }
+        let view = node.view
         var snapshot = TaskSnapshot(record, owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
         // In the registry it is whole, or lost.
         if let bytes = result?.inline {

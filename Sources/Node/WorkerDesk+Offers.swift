@@ -62,14 +62,14 @@ extension WorkerDesk {
 
     /// Owners and queues are as the view has them.
     func updateBooks() {
-        guard let view = node.colleagues.views.onLoop({ $0.view }) else { return }
+        guard let view = node.view else { return }
         let (owners, shares) = (Set(view.ledgers.map(\.primary.name)), shares)
         for (interest, _) in books.all(at: node.now) { books.change(interest) { $0.setOwners(owners, shares: shares) } }
     }
 
     /// Of the starts, by queue, where it is not 1.
     var shares: [String: UInt16] {
-        let queues = node.colleagues.views.onLoop { $0.view?.settings.queues } ?? []
+        let queues = node.view?.settings.queues ?? []
         return Dictionary(uniqueKeysWithValues: queues.lazy.filter { $0.weight != 1 }.map { ($0.name, $0.weight) })
     }
 

@@ -126,7 +126,7 @@ actor WorkerDesk {
     }
 
     private func sayFarewell(_ worker: NodeName, _ held: [WorkerLease]) {
-        guard let view = node.colleagues.views.onLoop({ $0.view }) else { return }
+        guard let view = node.view else { return }
         let owners = Dictionary(grouping: held) { view.ledger($0.attempt.ledger)?.primary.name }
         for (name, held) in owners.sorted(by: { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }) {
             guard let owner = name.flatMap({ node.process($0) }) else { continue }

@@ -235,7 +235,7 @@ actor WorkerPool {
             voice: voice(of: attempt),
             fetch: { [node] id in await NodeService(node).result(of: id) })
         let scheduler = node.scheduler
-        let gate = node.colleagues.fence.gate
+        let gate = node.fence.gate
         let pass = gate.pass
         let beginning = Beginning()
         let executor = handler.isBrief(input) ? scheduler.taskExecutor : node.handlerExecutor

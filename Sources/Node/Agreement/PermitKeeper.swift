@@ -14,12 +14,13 @@ import ApusViews
 ///
 /// Once the node drains, the gate stays closed: others take its ledgers over without waiting when they hear of it
 /// (`LedgerRests`).
-actor PermitKeeper {
-    nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+///
+/// `@unchecked`: only touched on the loop.
+final class PermitKeeper: @unchecked Sendable {
+    let node: NodeContext
 
     /// For other threads.
-    nonisolated let gate = PermitWindow()
+    let gate = PermitWindow()
 
     private var permit = StartPermit()
     private var rests: LedgerRests
@@ -58,7 +59,7 @@ actor PermitKeeper {
     private func ask() {
         guard !isStopped else { return }
         period?.cancel()
-        period = node.scheduler.schedule(after: Limits.fencePeriod) { [self] in onLoop { $0.ask() } }
+        period = node.scheduler.schedule(after: Limits.fencePeriod) { [self] in ask() }
         guard let view, view.member(node.identity) != nil else { return }
         let asked = node.now
         let voters = view.voters.map(\.name)
@@ -67,14 +68,12 @@ actor PermitKeeper {
             guard let process = node.process(voter.name) else { continue }
             node.call(.permit, request, at: process, within: Limits.fence) { [self] result in
                 guard let reply = node.value(of: result, at: .question, "a permit is asked for again") else { return }
-                onLoop { keeper in
-                    keeper.learn(reply.knowsSuccessions, of: process)
-                    if let time = reply.time, process != node.identity {
-                        keeper.clocks.heard(
-                            time, from: process.name, mine: node.timestamp, after: node.now - asked, voters: voters)
-                    }
-                    keeper.take(reply, from: voter.name)
+                learn(reply.knowsSuccessions, of: process)
+                if let time = reply.time, process != node.identity {
+                    clocks.heard(
+                        time, from: process.name, mine: node.timestamp, after: node.now - asked, voters: voters)
                 }
+                take(reply, from: voter.name)
             }
         }
     }
@@ -88,13 +87,13 @@ actor PermitKeeper {
             break
         case .outdated(let newest):
             guard let address = view?.member(name)?.profile.peer else { return }
-            node.colleagues.views.onLoop { $0.heard(newest, from: name, address: address) }
+            node.views.heard(newest, from: name, address: address)
         }
     }
 
     /// A member of the view asks this voter.
     func asked(_ request: PermitRequest, by peer: NodeID) -> PermitReply {
-        var reply = node.colleagues.views.onLoop { $0.answer(request) }
+        var reply = node.views.answer(request)
         if request.asker != peer { reply.verdict = .withheld }
         reply.knowsSuccessions = true
         reply.time = node.timestamp
@@ -106,7 +105,7 @@ actor PermitKeeper {
         // Nodes may have a new name each time that they start.
         knowsSuccessions = knowsSuccessions.filter { node.peers[$0.key] != nil }
         knowsSuccessions[process.name] = (process, isSo)
-        node.colleagues.views.onLoop { $0.reconsider() }
+        node.views.reconsider()
     }
 
     func successions(of view: View) -> SuccessionKnowledge {
@@ -127,10 +126,8 @@ actor PermitKeeper {
             expiry?.cancel()
             expiryAt = end
             expiry = node.scheduler.schedule(after: max(end - clock, .zero)) { [self] in
-                onLoop {
-                    $0.expiryAt = nil
-                    $0.reconsider()
-                }
+                expiryAt = nil
+                reconsider()
             }
         }
         guard isValid != wasValid else { return }

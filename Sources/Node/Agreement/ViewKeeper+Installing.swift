@@ -30,16 +30,16 @@ extension ViewKeeper {
             ])
         if previous?.cluster != view.cluster { joined(view.cluster) }
         let wasListed = previous?.member(node.identity) != nil
-        node.colleagues.replicas.onLoop { $0.install(view) }
-        node.colleagues.fence.onLoop { $0.install(view) }
+        node.replicas.install(view)
+        node.fence.install(view)
         // A process may stand still before it ends, while it writes a trace of its stack: its link does not tell then.
         for member in previous?.members ?? [] where view.member(member.id) == nil { node.suspectWork(of: member.id) }
         node.colleagues.queue.onLoop { $0.install(view, after: previous) }
         node.colleagues.workers.onLoop { $0.install(view) }
-        node.colleagues.results.onLoop { $0.install(view, after: previous) }
+        node.results.install(view, after: previous)
         node.colleagues.desk.onLoop { $0.viewInstalled() }
         link(node.colleagues.membership.onLoop { $0.members })
-        node.colleagues.fence.onLoop { $0.viewInstalled(view) }
+        node.fence.viewInstalled(view)
         node.colleagues.membership.onLoop { $0.handle(.viewChanged(number: view.number, of: view.cluster)) }
         if wasListed, view.member(node.identity) == nil, !node.colleagues.queue.onLoop({ $0.isDraining }) {
             returnUnderNewGeneration()
@@ -90,7 +90,7 @@ extension ViewKeeper {
         record.generation = record.nextGeneration(millisecondsSince1970: 0)
         node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) {
             [self, generation = record.generation] result in
-            onLoop { $0.resume(as: generation, result) }
+            resume(as: generation, result)
         }
     }
 
@@ -110,7 +110,7 @@ extension ViewKeeper {
             myself: Member(id: identity, profile: node.profile), record: newest, installed: agreement.installed,
             settings: Self.settings(node.configuration), seed: random.next())
         node.transport.setIdentity(identity, cluster: newest.view?.cluster)
-        node.colleagues.fence.onLoop { $0.returned() }
+        node.fence.returned()
         node.colleagues.queue.onLoop { $0.returned(as: identity) }
         node.colleagues.workers.onLoop { $0.release() }
         node.colleagues.membership.onLoop { $0.handle(.restart(identity)) }

@@ -12,7 +12,7 @@ extension ViewKeeper {
         let isMember = view.members.contains { $0.id.name == sender.id.name && $0.profile.disk == sender.disk }
         // It may be a member again by now, and have brought others into its view.
         let isKnown = agreement.overriding > view.number && other.number < agreement.overriding + Limits.leastJump / 2
-        return (!isMember || isKnown) && node.colleagues.fence.onLoop { $0.isValid }
+        return (!isMember || isKnown) && node.fence.isValid
     }
 
     func outbid(_ other: View) {

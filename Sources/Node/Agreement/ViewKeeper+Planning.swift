@@ -70,7 +70,7 @@ extension ViewKeeper {
                         isExitProven: $0.isEndSeen || $0.state == .left)
                 }))
         link(members)
-        node.colleagues.fence.onLoop { $0.membershipChanged() }
+        node.fence.membershipChanged()
         reconsider()
     }
 
@@ -203,7 +203,7 @@ extension ViewKeeper {
     }
 
     private func successions(_ view: View) -> SuccessionKnowledge {
-        node.colleagues.fence.onLoop { $0.successions(of: view) }
+        node.fence.successions(of: view)
     }
 
     /// Whether they are known, or were waited for. Asks for them.
@@ -224,18 +224,16 @@ extension ViewKeeper {
         for name in Set(items.map(\.replica.name)).sorted() {
             let ledgers = items.filter { $0.replica.name == name }.map(\.ledger)
             if name == node.name {
-                learn(node.colleagues.replicas.onLoop { $0.positions(of: ledgers) })
+                learn(node.replicas.positions(of: ledgers))
             } else if let id = node.peers[name] {
                 node.call(.positions, ledgers, at: id, within: patience) { [self] result in
                     guard let positions = node.value(of: result, at: .question, "the next view does without them")
                     else {
                         return
                     }
-                    onLoop { keeper in
-                        keeper.learn(positions)
-                        keeper.reconsider()
-                        keeper.goOnForcing()
-                    }
+                    learn(positions)
+                    reconsider()
+                    goOnForcing()
                 }
             }
         }

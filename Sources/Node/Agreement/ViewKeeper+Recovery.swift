@@ -62,10 +62,8 @@ extension ViewKeeper {
         guard forcing == nil else { return completion(.failure(.underWay)) }
         if let refusal = objection(to: view, givingUp) { return completion(.failure(refusal)) }
         askTheDead(of: view) { [self] answering in
-            onLoop { keeper in
-                if let answering { return completion(.failure(.answered(answering))) }
-                keeper.force(after: view, givingUp, completion)
-            }
+            if let answering { return completion(.failure(.answered(answering))) }
+            force(after: view, givingUp, completion)
         }
     }
 
@@ -92,10 +90,8 @@ extension ViewKeeper {
         forcing = Forcing(view: view.number, isGivingUp: givingUp, until: until, completion: completion)
         rollCall = RollCall()
         _ = node.scheduler.schedule(after: Limits.forcePatience) { [self] in
-            onLoop { keeper in
-                guard keeper.forcing?.until == until else { return }
-                keeper.endForcing(.failure(.failed("the view could not be installed in time: try again")))
-            }
+            guard forcing?.until == until else { return }
+            endForcing(.failure(.failed("the view could not be installed in time: try again")))
         }
         goOnForcing()
     }

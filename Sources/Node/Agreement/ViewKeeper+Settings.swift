@@ -52,7 +52,7 @@ extension ViewKeeper {
                         ? "no view with this change was decided in time" : "no majority of the voters can be reached"))
         }
         node.tellVoters(of: view, .change(SettingsChange(id: id, view: change.view, operation: change.operation)))
-        _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in onLoop { $0.ask(for: id) } }
+        _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in ask(for: id) }
     }
 
     /// A change that the new view does not tell of is asked for again in its name.

@@ -23,18 +23,16 @@ extension ViewKeeper {
         node.transport.request(
             wantView, at: successor.profile.peer, within: Limits.successorPatience
         ) { [self] result in
-            onLoop { keeper in
-                keeper.asksSuccessor = false
-                switch result {
-                case .success(let answer) where answer.peer == successor.id:
-                    keeper.stopAsReplaced(by: successor.id, at: successor.profile.peer)
-                case .failure(let error) where error != .unreachable(.connectionRefused) && keeper.isPatient:
-                    // A packet may have been lost. Once a majority gives it up, a view comes without it.
-                    _ = keeper.node.scheduler.schedule(after: Limits.viewTick) { self.onLoop { $0.lookForSuccessor() } }
-                case .success, .failure:
-                    // It has ended, or another one is at its address: the name is free.
-                    keeper.node.colleagues.membership.onLoop { $0.begin() }
-                }
+            asksSuccessor = false
+            switch result {
+            case .success(let answer) where answer.peer == successor.id:
+                stopAsReplaced(by: successor.id, at: successor.profile.peer)
+            case .failure(let error) where error != .unreachable(.connectionRefused) && isPatient:
+                // A packet may have been lost. Once a majority gives it up, a view comes without it.
+                _ = node.scheduler.schedule(after: Limits.viewTick) { self.lookForSuccessor() }
+            case .success, .failure:
+                // It has ended, or another one is at its address: the name is free.
+                node.colleagues.membership.onLoop { $0.begin() }
             }
         }
     }

@@ -37,7 +37,7 @@ extension ViewKeeper {
             switch effect {
             case .ask(let query):
                 node.registry.claimView(query.key, by: query.name, ttl: query.ttl) { [self] result in
-                    onLoop { $0.registryAnswered(query, result) }
+                    registryAnswered(query, result)
                 }
             case .granted(let number):
                 node.logger.warning("deciding alone, by a claim", metadata: ["view": "\(number)"])

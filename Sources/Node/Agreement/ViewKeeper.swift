@@ -15,9 +15,10 @@ import Glibc
 ///
 /// The planner is asked when something has changed that it looks at. There is a timer for what the machines are waiting
 /// for, and a slow tick in case that something was missed.
-actor ViewKeeper {
-    nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+///
+/// `@unchecked`: only touched on the loop.
+final class ViewKeeper: @unchecked Sendable {
+    let node: NodeContext
 
     var agreement: ViewAgreement
     var tie: TieBreaker
@@ -81,6 +82,7 @@ actor ViewKeeper {
         agreement = ViewAgreement(
             myself: Member(id: node.identity, profile: node.profile), record: record,
             settings: Self.settings(node.configuration), seed: random.next())
+        node.view = view
     }
 
     /// A node installs no view of a cluster that has not listed it: it would be bound to a cluster that may be gone.
@@ -191,7 +193,7 @@ actor ViewKeeper {
         guard due < timerAt else { return }
         timer?.cancel()
         timerAt = due
-        timer = node.scheduler.schedule(after: max(due - node.now, .zero)) { [self] in onLoop { $0.tick() } }
+        timer = node.scheduler.schedule(after: max(due - node.now, .zero)) { [self] in tick() }
     }
 
     /// A view that was decided without this node, and whose news was lost, is fetched from a node that says to have it.
@@ -209,6 +211,7 @@ actor ViewKeeper {
         guard !isStopped else { return }
         var effects: [ViewAgreement.Effect] = []
         agreement.handle(event, at: node.now, into: &effects)
+        if !effects.isEmpty { node.view = view }
         for effect in effects { carryOut(effect) }
         setTimer()
     }
@@ -244,7 +247,7 @@ actor ViewKeeper {
     private func persist(_ record: VoterRecord, _ ticket: UInt64) {
         newestTicket = ticket
         node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) { [self, epoch] result in
-            onLoop { if $0.epoch == epoch { $0.persisted(record, ticket, result) } }
+            if epoch == epoch { persisted(record, ticket, result) }
         }
     }
 
@@ -259,7 +262,7 @@ actor ViewKeeper {
             isDiskFull = true
             _ = node.scheduler.schedule(after: Limits.viewRest) { [self, epoch] in
                 // A later record has this one in it.
-                onLoop { if $0.epoch == epoch, !$0.isStopped, $0.newestTicket == ticket { $0.persist(record, ticket) } }
+                if epoch == epoch, !isStopped, newestTicket == ticket { persist(record, ticket) }
             }
         case .failure(let error):
             // Nothing that rests on this record is said: the node neither votes nor installs. It cannot go on like

@@ -40,12 +40,30 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
         laterBy actor: @escaping @Sendable (Colleagues) -> Answerer,
         _ answer: @escaping @Sendable (isolated Answerer, Request, NodeID, @escaping Completion) -> Void
     ) {
+        self.init(tag, from: speaker, request, reply, laterIn: actor) { actor, request, asker, completion in
+            actor.onLoop { answer($0, request, asker, completion) }
+        }
+    }
+
+    /// Answered at once in a `part` of the node that is no actor.
+    init<Part: Sendable>(
+        _ tag: MessageTag, from speaker: Speaker, _ request: Codec<Request>, _ reply: Codec<Reply>,
+        in part: @escaping @Sendable (Colleagues) -> Part,
+        _ answer: @escaping @Sendable (Part, Request, NodeID) -> Reply
+    ) {
+        self.init(tag, from: speaker, request, reply, laterIn: part) { $3(answer($0, $1, $2)) }
+    }
+
+    /// Answered there when it can be.
+    init<Part: Sendable>(
+        _ tag: MessageTag, from speaker: Speaker, _ request: Codec<Request>, _ reply: Codec<Reply>,
+        laterIn part: @escaping @Sendable (Colleagues) -> Part,
+        _ answer: @escaping @Sendable (Part, Request, NodeID, @escaping Completion) -> Void
+    ) {
         self.tag = tag
         self.speaker = speaker
         self.request = request
         self.reply = reply
-        self.answer = { colleagues, request, asker, completion in
-            actor(colleagues).onLoop { answer($0, request, asker, completion) }
-        }
+        self.answer = { answer(part($0), $1, $2, $3) }
     }
 }

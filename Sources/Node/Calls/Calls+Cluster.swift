@@ -31,26 +31,26 @@ extension Call {
 
     /// To start tasks for a moment: voters answer. Who has been removed hears so that there is a later view.
     static var permit: Call<PermitRequest, PermitReply> {
-        .init(.permit, from: .anybody, .permitRequest, .permitReply, by: \.fence) { fence, request, asker in
+        .init(.permit, from: .anybody, .permitRequest, .permitReply, in: \.fence) { fence, request, asker in
             fence.asked(request, by: asker)
         }
     }
 
     /// Answered once the node has installed the view of this number, or a later one.
     static var installed: Call<UInt64, Void> {
-        .init(.installed, from: .members, .number, .none, laterBy: \.views) { views, number, _, reply in
+        .init(.installed, from: .members, .number, .none, laterIn: \.views) { views, number, _, reply in
             views.whenInstalled(number) { reply(()) }
         }
     }
 
     /// Of the agreement on views.
     static var view: Call<ViewMessage, Void> {
-        .init(.view, from: .anybody, .viewMessage, .none, by: \.views) { views, message, _ in views.receive(message) }
+        .init(.view, from: .anybody, .viewMessage, .none, in: \.views) { views, message, _ in views.receive(message) }
     }
 
     /// What voters are to know for the next view.
     static var evidence: Call<Evidence, Void> {
-        .init(.evidence, from: .members, .evidence, .none, by: \.views) { views, evidence, _ in views.take(evidence) }
+        .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in views.take(evidence) }
     }
 }
 

@@ -7,14 +7,14 @@ import ApusWire
 extension Call {
     /// Answered once what is said is durable; not while the disk does not keep up.
     static var append: Call<AppendRequest, ReplicaReply> {
-        .init(.append, from: .members, .appendRequest, .replicaReply, laterBy: \.replicas) {
+        .init(.append, from: .members, .appendRequest, .replicaReply, laterIn: \.replicas) {
             replicas, request, _, reply in
             replicas.handle(request, reply)
         }
     }
 
     static var copy: Call<CopyRequest, ReplicaReply> {
-        .init(.copy, from: .members, .copyRequest, .replicaReply, laterBy: \.replicas) { replicas, request, _, reply in
+        .init(.copy, from: .members, .copyRequest, .replicaReply, laterIn: \.replicas) { replicas, request, _, reply in
             replicas.handle(request, reply)
         }
     }
@@ -30,7 +30,7 @@ extension Call {
     static var positions: Call<[LedgerID], [ReplicaPosition]> {
         .init(
             .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, "ledgers"),
-            .array(of: .replicaPosition, upTo: Limits.ledgers, "positions"), by: \.replicas
+            .array(of: .replicaPosition, upTo: Limits.ledgers, "positions"), in: \.replicas
         ) { replicas, ledgers, _ in replicas.positions(of: ledgers) }
     }
 

@@ -6,14 +6,14 @@ import ApusWire
 extension Call {
     /// A part of a result to be kept; true: the node has it, and after the last one all of it durably.
     static var keep: Call<KeepRequest, Bool> {
-        .init(.keep, from: .members, .keepRequest, .bool, laterBy: \.results) { results, request, _, reply in
+        .init(.keep, from: .members, .keepRequest, .bool, laterIn: \.results) { results, request, _, reply in
             results.take(request, reply: reply)
         }
     }
 
     /// A part of a result; nil: it is not there. No reply: the disk cannot be read now.
     static var read: Call<ReadRequest, [UInt8]?> {
-        .init(.read, from: .members, .readRequest, .resultPart, laterBy: \.results) { results, request, _, reply in
+        .init(.read, from: .members, .readRequest, .resultPart, laterIn: \.results) { results, request, _, reply in
             results.read(request.id, from: Int(request.offset)) { part in
                 if case .success(let bytes) = part { reply(.some(bytes)) } else { reply(.none) }
             }
@@ -22,7 +22,7 @@ extension Call {
 
     /// What a node keeps of a result is read, and compared with what it should be.
     static var scrub: Call<ScrubRequest, CopyState> {
-        .init(.scrub, from: .members, .scrubRequest, .copyState, laterBy: \.results) { results, request, _, reply in
+        .init(.scrub, from: .members, .scrubRequest, .copyState, laterIn: \.results) { results, request, _, reply in
             results.scrub(request, completion: reply)
         }
     }
@@ -39,7 +39,7 @@ extension Call {
 
     /// Somebody was handed a damaged copy of a result, or none.
     static var doubt: Call<ResultID, Void> {
-        .init(.doubt, from: .members, .resultID, .none, by: \.results) { results, id, _ in results.doubt(id) }
+        .init(.doubt, from: .members, .resultID, .none, in: \.results) { results, id, _ in results.doubt(id) }
     }
 }
 

@@ -39,8 +39,8 @@ final class Switchboard: PeerDelegate {
         #endif
         return switch row.speaker {
         case .anybody: true
-        case .acquaintances: actors.views.onLoop { $0.lists(peer) } || isAcquainted(with: peer)
-        case .members: actors.views.onLoop { $0.view == nil ? isAcquainted(with: peer) : $0.lists(peer) }
+        case .acquaintances: node.views.lists(peer) || isAcquainted(with: peer)
+        case .members: node.view == nil ? isAcquainted(with: peer) : node.views.lists(peer)
         }
     }
 
@@ -78,8 +78,8 @@ final class Switchboard: PeerDelegate {
         // First of all that it hears by this link: what it grants depends on it.
         node.tell(.serves, actors.workers.taskTypes, to: peer)
         actors.desk.onLoop { $0.tellTypes(to: peer) }
-        actors.fence.onLoop { $0.linkUp() }
-        actors.views.onLoop { $0.reconsider() }
+        node.fence.linkUp()
+        node.views.reconsider()
         actors.workers.onLoop { $0.peersChanged() }
         actors.queue.onLoop { $0.turn() }
     }

@@ -36,7 +36,7 @@ extension NodeService {
     }
 
     private func carryOut(_ operation: SettingsOperation, on app: String, isTrial: Bool) async -> AppOutcome {
-        guard let view = await actors.views.view else {
+        guard let view = node.view else {
             return .unavailable(await unreadiness() ?? "\(node.name) is a member of no cluster yet")
         }
         if view.settings.apps.isEmpty, let outcome = await refusalOfOthers(view) { return outcome }

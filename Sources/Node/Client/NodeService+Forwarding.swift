@@ -144,7 +144,7 @@ extension NodeService {
 
     /// Members with a ledger of their own that take work, the least loaded first.
     private func forwardTargets() async -> [Target] {
-        guard let view = await actors.views.view else { return [] }
+        guard let view = node.view else { return [] }
         let members = await actors.membership.members
         let loads = Dictionary(members.map { ($0.id, $0.load) }, uniquingKeysWith: { first, _ in first })
         return view.ledgers.compactMap { ledger -> (Target, UInt32)? in

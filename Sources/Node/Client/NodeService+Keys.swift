@@ -98,7 +98,7 @@ extension NodeService {
         }
         var reason = "the home of the key is changing"
         while !waiting.isEmpty {
-            guard let view = await actors.views.view else {
+            guard let view = node.view else {
                 reason = await unreadiness() ?? reason
                 break
             }

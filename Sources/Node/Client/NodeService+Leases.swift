@@ -110,7 +110,7 @@ extension NodeService {
     private func tell(
         _ reports: [(place: Int, report: WorkerReport)], _ verdicts: inout [LeaseVerdict]
     ) async -> [(place: Int, report: WorkerReport)] {
-        guard let view = await actors.views.view else { return reports }
+        guard let view = node.view else { return reports }
         var left: [(place: Int, report: WorkerReport)] = []
         let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
         // A ledger that was deleted had no open task any more.
@@ -194,7 +194,7 @@ extension NodeService {
     func note(_ news: AttemptNews, of holder: NodeID) async -> AttemptNews.Answer? {
         let deadline = node.now + Limits.ownerPatience
         let ledger = news.attempt.ledger
-        while let view = await actors.views.view {
+        while let view = node.view {
             if ledger < view.nextLedger, view.ledger(ledger) == nil { return .stop(.lost) }
             if let owner = view.ledger(ledger)?.primary.name {
                 let told = await node.call(
@@ -215,7 +215,7 @@ extension NodeService {
     ///
     /// - Returns: those that are not the worker's any more; nil: an owner cannot be asked.
     func extend(_ leases: [WorkerLease], by silence: Duration) async -> [StoppedLease]? {
-        guard let worker = leases.first?.holder.name, let view = await actors.views.view else { return nil }
+        guard let worker = leases.first?.holder.name, let view = node.view else { return nil }
         var stopped: [StoppedLease] = []
         for (owner, ours) in Dictionary(grouping: leases, by: { view.ledger($0.attempt.ledger)?.primary.name }) {
             guard let owner else {

@@ -8,7 +8,7 @@ extension NodeService {
     /// One that is dead, and that no view lists, has left already: all are told that it will not come back.
     func retire(_ name: NodeName, leave: Bool) async -> OrderOutcome {
         let dead = await actors.membership.members.first { $0.id.name == name && $0.state == .dead }
-        guard leave, let dead, await actors.views.view?.member(name) == nil else {
+        guard leave, let dead, node.view?.member(name) == nil else {
             return await tell(name, leave ? .leave : .drain)
         }
         let (answers, missing) = await callAll(.order, .dismiss(dead.id), within: .seconds(2))
@@ -22,7 +22,7 @@ extension NodeService {
 
     private func tell(_ name: NodeName, _ order: NodeOrder) async -> OrderOutcome {
         let heardOf = await actors.membership.members.map(\.id.name)
-        let members = await actors.views.view?.members.map(\.id.name) ?? []
+        let members = node.view?.members.map(\.id.name) ?? []
         let known = Set([node.name] + heardOf + members)
         guard known.contains(name) else { return .unknownNode(known.sorted()) }
         switch await node.call(.order, order, at: name, within: .seconds(2)) {

@@ -19,7 +19,7 @@ extension NodeService {
     /// Each once. First the owners of the ledgers that their ids hint at, all tasks of one in one message, and who is asked
     /// tells later of those that have not ended; then, for those that are not there, everybody, and the registry.
     func look(after parents: [TaskID]) async -> [(parent: TaskID, look: ParentLook)] {
-        let view = await actors.views.view
+        let view = node.view
         var byOwner: [NodeName: [TaskID]] = [:]
         var found: [TaskID: ParentLook] = [:]
         for parent in parents {

@@ -5,7 +5,7 @@ import ApusViews
 /// What an operator may do when no majority is left.
 extension NodeService {
     func recovery() async -> ApusService.RecoveryReport? {
-        guard let report = await actors.views.recoveryReport() else { return nil }
+        guard let report = await node.loop.run({ node.views.recoveryReport() }) else { return nil }
         func ledger(_ ledger: ApusViews.RecoveryReport.Ledger) -> ApusService.RecoveryReport.Ledger {
             ApusService.RecoveryReport.Ledger(
                 id: ledger.id, founder: ledger.founder, primary: ledger.primary, replicas: ledger.replicas,
@@ -22,8 +22,7 @@ extension NodeService {
     func recover(givingUp: Bool) async -> RecoveryOutcome {
         // What is given up is known before: afterwards the view does not list it any more.
         guard let report = await recovery() else { return .unavailable("\(node.name) knows of no cluster yet") }
-        let views = actors.views
-        let result = await node.told { done in views.onLoop { $0.forceView(givingUp: givingUp, done) } }
+        let result = await node.told { [node] done in node.views.forceView(givingUp: givingUp, done) }
         switch result {
         case .success(let view): return .forced(viewNumber: view.number, report)
         case .failure(let refusal):

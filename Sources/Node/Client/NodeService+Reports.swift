@@ -17,7 +17,7 @@ extension NodeService {
     func everybody(within limit: Duration = Limits.statusPatience) async -> Everybody {
         let (answers, missing) = await callAll(.status, (), within: limit)
         return Everybody(
-            answers: answers, missing: missing, view: await actors.views.view, members: await actors.membership.members)
+            answers: answers, missing: missing, view: node.view, members: await actors.membership.members)
     }
 
     func workers() async -> [NodeWorkers] { workers(await everybody()) }

@@ -21,7 +21,7 @@ extension NodeService {
     func keep(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
         let id = ResultID(task: attempt.id, token: attempt.token)
         let (alive, copies) = await actors.queue.resultPlan
-        let ledger = await actors.views.view?.ledger(attempt.ledger)
+        let ledger = node.view?.ledger(attempt.ledger)
         let near = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
         func rank(_ holder: StoreHolder) -> Int { near.firstIndex(of: holder.name) ?? near.count }
         var holders: [StoreHolder] = []
@@ -41,8 +41,7 @@ extension NodeService {
     /// True when the node has it on its disk.
     private func hand(_ bytes: [UInt8], _ id: ResultID, to holder: StoreHolder) async -> Bool {
         if holder.name == node.name {
-            let results = actors.results
-            return await node.told { done in results.onLoop { $0.keep(bytes, as: id, completion: done) } }
+            return await node.told { [node] done in node.results.keep(bytes, as: id, completion: done) }
         }
         var offset = 0
         while offset < bytes.count {
@@ -66,7 +65,7 @@ extension NodeService {
     private func bring(
         _ id: ResultID, _ result: DetachedResult
     ) async -> (result: LoadedResult, isDoubtful: Bool) {
-        await actors.results.beginLoad()
+        await actors.results.beginLoad(on: node.loop)
         var loaded: [UInt8]?
         var isAnybodyAway = false
         var isDoubtful = false
@@ -78,10 +77,10 @@ extension NodeService {
                 node.logger.error("a result is damaged", metadata: ["task": "\(id.task)", "at": "\(holder.name)"])
                 isDoubtful = true
             case .lost: isDoubtful = true
-            case .away: if await !actors.results.isGone(holder) { isAnybodyAway = true }
+            case .away: if await node.loop.run({ !node.results.isGone(holder) }) { isAnybodyAway = true }
             }
         }
-        await actors.results.endLoad()
+        await node.loop.run { node.results.endLoad() }
         if let loaded { return (.here(loaded), isDoubtful) }
         return (isAnybodyAway ? .away : .lost, isDoubtful)
     }
@@ -159,7 +158,7 @@ extension NodeService {
 
     /// Tells the owners of the ledgers that the id hints at. If it is in another one by now, the next pass will find it.
     private func doubt(_ id: ResultID) async {
-        guard let view = await actors.views.view else { return }
+        guard let view = node.view else { return }
         let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
         node.scheduler.execute { [node] in
             for owner in Set(owners).sorted().compactMap(node.process) { node.tell(.doubt, id, to: owner) }
@@ -171,7 +170,7 @@ extension NodeService {
     ///
     /// First the owners of the ledgers that their ids hint at; then, for those that are not there, everybody.
     func needs(of ids: [ResultID]) async -> [ResultID: ResultNeed] {
-        guard let view = await actors.views.view else { return [:] }
+        guard let view = node.view else { return [:] }
         var byOwner: [NodeName: [ResultID]] = [:]
         for id in ids {
             let hinted = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }
@@ -246,7 +245,7 @@ extension LocalQueue {
     /// What this node, as their owner, says of results that somebody keeps.
     func needs(of ids: [ResultID], by holder: StoreHolder) -> [ResultNeed] {
         guard mayVouch else { return ids.map { _ in .needed } }
-        let mending = node.colleagues.results.onLoop { $0.mending }
+        let mending = node.results.mending
         return ids.map { mending.contains($0) ? .needed : owner.need(of: $0, by: holder) }
     }
 }

@@ -55,7 +55,7 @@ extension NodeService {
     }
 
     func schedules(_ name: String?) async -> [ScheduleReport] {
-        guard let view = await actors.views.view else { return [] }
+        guard let view = node.view else { return [] }
         let wanted = view.settings.schedules.filter { name == nil || $0.name == name }
         guard !wanted.isEmpty else { return [] }
         let answers = await callAll(.schedules, name, within: Limits.statusPatience).answers

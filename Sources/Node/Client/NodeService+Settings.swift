@@ -19,12 +19,11 @@ extension NodeService {
     }
 
     func change(_ operation: SettingsOperation) async -> SettingsOutcome {
-        let views = actors.views
-        let outcome = await node.told { done in views.onLoop { $0.change(operation, done) } }
+        let outcome = await node.told { [node] done in node.views.change(operation, done) }
         #if PLANTED_BUGS
         if PlantedBug.isActive(.changeHoldsHere) { return outcome }
         #endif
-        guard case .done = outcome, let view = await views.view else { return outcome }
+        guard case .done = outcome, let view = node.view else { return outcome }
         return await isInForce(view)
             ? outcome
             : .unconfirmed(
@@ -38,7 +37,7 @@ extension NodeService {
         var informed: Set<NodeName> = [node.name]
         var known: Instant?
         while true {
-            let (isEverybody, isMajority) = await actors.views.reach(of: view, informed)
+            let (isEverybody, isMajority) = await node.loop.run { [informed] in node.views.reach(of: view, informed) }
             if isEverybody { return true }
             let now = node.now
             if isMajority, known == nil { known = now }

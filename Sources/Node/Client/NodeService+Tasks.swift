@@ -56,7 +56,7 @@ extension NodeService {
     }
 
     func find(_ id: TaskID, wait: Duration) async -> TaskLookup {
-        let view = await actors.views.view
+        let view = node.view
         var asked: Set<NodeName> = []
         var problems: [NodeName: String] = [:]
         var isForgotten = false
@@ -162,7 +162,7 @@ extension NodeService {
         async let mine = node.call(call, request, at: node.name, within: limit)
         var (answers, missing) = await node.callOthers(call, request, within: limit)
         answers[node.name] = node.value(of: await mine, at: .question, "\(node.name) is missing from a report")
-        let view = await actors.views.view
+        let view = node.view
         missing += (view?.ledgers ?? []).filter { !isAvailable($0, view) || answers[$0.primary.name] == nil }
             .map(\.primary.name)
         return (answers, Set(missing).sorted())
@@ -192,7 +192,7 @@ extension NodeService {
         if PlantedBug.isActive(.listsMissMovers) { return [] }
         #endif
         // Without a view a node does not know who owns tasks.
-        guard let view = await actors.views.view else { return [node.name] }
+        guard let view = node.view else { return [node.name] }
         let covered = answers.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }
         return view.ledgers.filter { ledger in
             // A node of an earlier version does not tell.
@@ -221,7 +221,7 @@ extension NodeService {
         let found = Self.newestWords(in: answers)
             .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }
         let page = found.prefix(query.limit)
-        let view = await actors.views.view
+        let view = node.view
         return TaskPage(
             tasks: page.map {
                 TaskSnapshot($0.record, owner: $0.owner, in: view, at: node.now, timestamp: node.timestamp)
@@ -245,7 +245,7 @@ extension NodeService {
         }
         guard let record = reply.record else { return .unavailable("it is changing owners: try again") }
         let snapshot = TaskSnapshot(
-            record, owner: owner, in: await actors.views.view, at: node.now, timestamp: node.timestamp)
+            record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
         switch reply.decision {
         case .cancelled: return .cancelled(snapshot)
         case .requested: return .requested(snapshot)

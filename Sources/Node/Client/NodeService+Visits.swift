@@ -58,7 +58,7 @@ extension NodeService {
     func visitOwners(
         _ request: LeaseRequest, _ held: [WorkerLease], wanted: Int, isNews: Bool, isAll: Bool, isExpecting: Bool
     ) async -> (tasks: [LeasedTask], stopped: [StoppedLease]) {
-        guard let view = await actors.views.view else { return ([], []) }
+        guard let view = node.view else { return ([], []) }
         var round = Round(request, held, isAll: isAll, view)
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
         var news = Set(view.ledgers.map(\.primary.name)).filter { isAll || isNews && !round.held(of: $0).isEmpty }

@@ -8,7 +8,7 @@ extension NodeService {
     func pulse() async -> ClusterPulse {
         let (answers, _) = await callAll(.pulse, (), within: Limits.pulsePatience)
         let members = await actors.membership.members
-        let view = await actors.views.view
+        let view = node.view
         return ClusterPulse(
             at: node.timestamp, cluster: node.configuration.cluster, clusterID: view?.cluster,
             answeredBy: node.identity, members: self.members(members, view), viewNumber: view?.number ?? 0,
@@ -25,7 +25,7 @@ extension NodeService {
 
     func clientAddresses() async -> [Address] {
         let members = await actors.membership.members.map(\.profile.http)
-        return members + (await actors.views.view?.members.map(\.profile.http) ?? [])
+        return members + (node.view?.members.map(\.profile.http) ?? [])
     }
 
     /// Ascending by name: also those that the view lists, and that this process has never heard of.

@@ -18,7 +18,7 @@ extension NodeService {
         }
         switch await node.call(.wish, WishRequest(task: id, wish: wish), at: owner, within: .seconds(5)) {
         case .success(let reply):
-            let view = await actors.views.view
+            let view = node.view
             let snapshot = reply.record.map {
                 TaskSnapshot($0, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
             }
@@ -83,7 +83,7 @@ extension NodeService {
         case .told(let inspection, _, let owner):
             let record = inspection.record
             let snapshot = TaskSnapshot(
-                record, owner: owner, in: await actors.views.view, at: node.now, timestamp: node.timestamp)
+                record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
             return .found(
                 TaskStory(
                     task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
@@ -211,7 +211,7 @@ extension NodeService {
 
     /// Workers take the best of all owners, so all are asked what they would give.
     private func tasksAhead(of task: TaskSnapshot, _ owner: NodeName) async -> OfferBook.Ahead {
-        let owners = Set(await actors.views.view?.ledgers.map(\.primary.name) ?? [])
+        let owners = Set(node.view?.ledgers.map(\.primary.name) ?? [])
         let visit = WorkerVisit(
             worker: node.name, silence: 0, taskTypes: [task.spec.type], offers: Limits.offers.upperBound)
         let answers = await together(owners.sorted()) { [self] owner in

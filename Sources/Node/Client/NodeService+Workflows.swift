@@ -58,7 +58,7 @@ extension NodeService {
         case .unknown: return .unknown
         case .unavailable(let reason): return .unavailable(reason)
         }
-        let view = await actors.views.view
+        let view = node.view
         guard let ledger = view?.ledgers.first(where: { TaskID.tag(of: $0.id) == id.ledgerTag })?.id else {
             return .unavailable("the workflow's ledger is changing owners: try again")
         }
@@ -87,7 +87,7 @@ extension NodeService {
         }
         switch word {
         case .told(let records, _, let owner):
-            let view = await actors.views.view
+            let view = node.view
             return WorkflowSnapshot(records, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
                 .map { .found($0) } ?? .unknown
         case .archived(let document):

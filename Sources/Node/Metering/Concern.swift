@@ -38,19 +38,19 @@ struct Concern: Equatable, Sendable {
 extension LocalQueue {
     var concerns: [Concern] {
         let actors = node.colleagues
-        let results = actors.results.onLoop { (full: $0.complaints, short: $0.copyComplaints()) }
+        let results = (full: node.results.complaints, short: node.results.copyComplaints())
         let registry = actors.archive.onLoop { $0.isConnected == false ? $0.problem ?? "it does not answer" : nil }
         let workers = workerComplaints
         let found: [(Concern.Kind, [String?])] = [
-            (.notReady, [isDraining ? nil : unreadiness]), (.closedLedger, actors.replicas.onLoop { $0.complaints }),
+            (.notReady, [isDraining ? nil : unreadiness]), (.closedLedger, node.replicas.complaints),
             (.refusedCopy, complaints), (.fullTable, complaintsOfTables), (.missedSchedule, scheduleComplaints),
             (.missingLink, linkComplaints), (.fullResults, results.full), (.shortResults, results.short),
             (.workFiles, [node.workFiles?.complaint(of: node.name)]),
             (
                 .fullDisk,
-                [actors.ledgers.onLoop { $0.isFull } ? "no room for the journal: no new tasks are taken" : nil]
+                [node.ledgers.isFull ? "no room for the journal: no new tasks are taken" : nil]
             ),
-            (.slowDisk, [slowDisk]), (.wrongClock, [actors.fence.onLoop { $0.clocks.complaint(of: node.name) }]),
+            (.slowDisk, [slowDisk]), (.wrongClock, [node.fence.clocks.complaint(of: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().complaint(of: node.name)]),
             (.registry, [registry.map { "the registry cannot be used: \($0)" }]),
             (.hangingWorkers, workers.hanging), (.sharedWorkerName, workers.shared),
@@ -79,7 +79,7 @@ extension LocalQueue {
 
     /// What every commit here waits for, and those of others that have this node as a backup.
     private var slowDisk: String? {
-        let status = node.colleagues.ledgers.onLoop { $0.status }
+        let status = node.ledgers.status
         guard status.usualSync > Limits.slowSync, let last = status.lastSync, node.now - last < Limits.slowSyncMemory
         else { return nil }
         return

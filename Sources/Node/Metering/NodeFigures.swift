@@ -55,14 +55,14 @@ extension LocalQueue {
             stolen: colleagues.workers.onLoop { $0.stolenCount },
             busySlots: colleagues.workers.onLoop { $0.running.count },
             members: colleagues.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
-            reachesMajority: colleagues.fence.onLoop { $0.isValid }, journal: colleagues.ledgers.onLoop { $0.status },
-            syncTimes: colleagues.ledgers.onLoop { $0.journal.syncTimes },
+            reachesMajority: node.fence.isValid, journal: node.ledgers.status,
+            syncTimes: node.ledgers.journal.syncTimes,
             isRegistryConnected: colleagues.archive.onLoop { $0.isConnected },
             unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
             registryNeed: colleagues.archive.onLoop { $0.need.bytes(at: node.now) },
             links: node.peers.values.count { node.isLinked($0) }, missingLinks: missingLinks.count,
-            shortResults: colleagues.results.onLoop { $0.short }, lateSchedules: timetable.late.count,
-            files: colleagues.results.onLoop { $0.room }, concerns: concerns,
+            shortResults: node.results.short, lateSchedules: timetable.late.count,
+            files: node.results.room, concerns: concerns,
             workers: workerFigures)
     }
 

@@ -11,7 +11,7 @@ extension LocalQueue {
             TableFigure(
                 "queues_with_metrics", entries: meter.queues.count - 1, limit: node.configuration.metricsQueues),
             refusals.figure(at: node.now), node.attendance.figure(at: node.now), actors.membership.onLoop { $0.figure },
-            actors.results.onLoop { $0.figure },
+            node.results.figure,
         ]
         let others = actors.desk.onLoop { $0.figures } + node.tables + tablesOfCluster
         return (own + others).sorted { $0.name < $1.name }

@@ -25,7 +25,7 @@ extension LocalQueue {
                 if watchers.has(record.id) { ended.append(record) }
                 node.colleagues.archive.onLoop { $0.ended(record) }
                 node.configuration.whenEnded?(record, node.timestamp)
-            case .deposed(let copy): node.colleagues.replicas.onLoop { $0.deposed(copy) }
+            case .deposed(let copy): node.replicas.deposed(copy)
             case .ship(let shipment): ship(shipment)
             case .shardsShipped(let ledger, let term, let moves, let view):
                 tellVoters(.shardsShipped(ShippedShards(ledger: ledger, view: view, term: term, moves: moves)))
@@ -149,7 +149,7 @@ extension LocalQueue {
     func keepDeposed() {
         guard effects.contains(where: { if case .deposed = $0 { true } else { false } }) else { return }
         writeDown()
-        for case .deposed(let copy) in effects { node.colleagues.replicas.onLoop { $0.deposed(copy) } }
+        for case .deposed(let copy) in effects { node.replicas.deposed(copy) }
         effects.removeAll { if case .deposed = $0 { true } else { false } }
     }
 
@@ -157,7 +157,7 @@ extension LocalQueue {
     func passOnClosed(_ view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         for ledger in view.ledgers where ledger.primary == me && !ledger.backups.isEmpty {
-            guard node.colleagues.replicas.onLoop({ $0.isClosed(ledger.id) }) else { continue }
+            guard node.replicas.isClosed(ledger.id) else { continue }
             tellVoters(
                 .unreachable(BackupComplaint(ledger: ledger.id, view: view.number, term: ledger.term, backup: me)))
         }

@@ -9,10 +9,9 @@ extension LocalQueue {
     /// `reply` once the decisions are committed; nil if they may be, and this node cannot tell.
     func decide(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
         guard !isDraining, !owner.isPaused else { return reply(.unavailable) }
-        let (isDiskFull, isCongested) = node.colleagues.ledgers.onLoop { ($0.isFull, $0.isCongested) }
-        guard !isDiskFull else { return reply(.diskFull(folder: node.configuration.dataDirectory)) }
+        guard !node.ledgers.isFull else { return reply(.diskFull(folder: node.configuration.dataDirectory)) }
         let retryAfter = UInt32(clamping: owner.retryAfter(request.specs))
-        guard !isCongested else {
+        guard !node.ledgers.isCongested else {
             tellCongested()
             return reply(.full(retryAfter: retryAfter))
         }

@@ -24,9 +24,8 @@ extension LocalQueue {
     ) {
         guard !isDraining, !owner.isPaused else { return done(.failure(.notAnOwner)) }
         // What room there is belongs to the outcomes of what runs.
-        let (isDiskFull, isCongested) = node.colleagues.ledgers.onLoop { ($0.isFull, $0.isCongested) }
-        guard !isDiskFull else { return done(.failure(.diskFull)) }
-        guard !isCongested else {
+        guard !node.ledgers.isFull else { return done(.failure(.diskFull)) }
+        guard !node.ledgers.isCongested else {
             tellCongested()
             return done(.failure(.full))
         }
@@ -125,7 +124,7 @@ extension LocalQueue {
 
     /// How many of these tasks, from the first on, there is room for; none while too much is on its way to disks.
     func fitting(_ specs: [TaskSpec]) -> Int {
-        node.colleagues.ledgers.onLoop { $0.isCongested } ? 0 : owner.fitting(specs)
+        node.ledgers.isCongested ? 0 : owner.fitting(specs)
     }
 
     func retryAfter(_ specs: [TaskSpec]) -> Int { owner.retryAfter(specs) }
@@ -248,7 +247,7 @@ extension LocalQueue {
         status.vocabulary = Limits.vocabulary
         status.newTypes = node.colleagues.desk.onLoop { $0.newTypes }
         status.registryProblem = node.colleagues.archive.onLoop { $0.problem }
-        let files = node.colleagues.results.onLoop { $0.room }
+        let files = node.results.room
         status.files = PeerStatus.Files(
             count: UInt64(files.count), bytes: UInt64(files.bytes), limit: UInt64(files.limit))
         let keys = owner.keys
@@ -258,7 +257,7 @@ extension LocalQueue {
     }
 
     private var disk: PeerStatus.Disk {
-        let status = node.colleagues.ledgers.onLoop { $0.status }
+        let status = node.ledgers.status
         return PeerStatus.Disk(
             journalBytes: UInt64(status.bytesOnDisk), isFull: status.isFull, sync: node.configuration.sync.setting,
             sinceSync: status.lastSync.map { node.now - $0 }, worstSync: status.worstSync,

@@ -96,9 +96,8 @@ extension LocalQueue {
         else { return "it is not known any more" }
         guard !isDraining else { return "\(node.name) is draining" }
         guard !owner.isPaused else { return "\(node.name) may accept nothing, since it hears of no majority" }
-        let (isDiskFull, isCongested) = node.colleagues.ledgers.onLoop { ($0.isFull, $0.isCongested) }
-        guard !isDiskFull else { return "the disk of \(node.name) is full" }
-        guard !isCongested else { return "the disk of \(node.name) is too slow" }
+        guard !node.ledgers.isFull else { return "the disk of \(node.name) is full" }
+        guard !node.ledgers.isCongested else { return "the disk of \(node.name) is too slow" }
         var spec: TaskSpec
         do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
             return "its task cannot be read: \(error)"

@@ -10,8 +10,8 @@ extension LocalQueue {
     }
 
     /// A majority of the voters has answered what this node asked in the last moments.
-    private var hasPermit: Bool { node.colleagues.fence.onLoop { $0.isValid } }
-    private var isConfirmed: Bool { node.colleagues.views.onLoop { $0.isConfirmed } }
+    private var hasPermit: Bool { node.fence.isValid }
+    private var isConfirmed: Bool { node.views.isConfirmed }
 
     /// Whether it may tell of its tasks: a node that may have replaced it tells nothing newer yet (`Resting`).
     var mayVouch: Bool { isConfirmed && hasPermit }
@@ -76,7 +76,7 @@ extension LocalQueue {
 
     /// Of the view that is installed: with their disks here, as far as gossip is sure of it, or not; nil without a view.
     private var voters: Voters? {
-        guard let view = node.colleagues.views.onLoop({ $0.view }) else { return nil }
+        guard let view = node.view else { return nil }
         let members = node.colleagues.membership.onLoop { $0.members }
         var voters = Voters(needed: view.majority)
         for voter in view.voters {

@@ -83,7 +83,7 @@ extension LocalQueue {
             guard found.isEmpty else { return false }
             // The disks and the backups have enough to do, or the asker has waited for long: it goes on from here.
             let isEnough =
-                node.now - begin > Limits.recallTime || node.colleagues.ledgers.onLoop { $0.isCongested }
+                node.now - begin > Limits.recallTime || node.ledgers.isCongested
             if !isSearched, isStopped || !request.isTrial && isEnough {
                 search.stop()
                 isSearched = true

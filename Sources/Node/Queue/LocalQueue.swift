@@ -175,17 +175,14 @@ actor LocalQueue {
     /// Hands what is new to the journal. Before anybody else may write about the same ledgers.
     func writeDown() {
         let records = takeUnwritten()
-        let ledgers = node.colleagues.ledgers
-        if !records.isEmpty { ledgers.onLoop { $0.write(records) } }
+        if !records.isEmpty { node.ledgers.write(records) }
         let marks = owner.awaitingDurability
         guard !marks.isEmpty, marks != marked else { return }
         marked = marks
-        ledgers.onLoop { ledgers in
-            ledgers.whenDurable { [self] in
-                onLoop {
-                    $0.owner.madeDurable(marks)
-                    $0.turn()
-                }
+        node.ledgers.whenDurable { [self] in
+            onLoop {
+                $0.owner.madeDurable(marks)
+                $0.turn()
             }
         }
     }
@@ -302,7 +299,7 @@ actor LocalQueue {
             !isListed
             ? []
             : view.ledgers.filter { ledger in
-                ledger.primary == me && !node.colleagues.replicas.onLoop { $0.isClosed(ledger.id) }
+                ledger.primary == me && !node.replicas.isClosed(ledger.id)
             }.map {
                 LedgerRole(
                     ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
@@ -311,10 +308,10 @@ actor LocalQueue {
             }
         let made = owner.install(
             viewNumber: view.number, roles: roles, members: Set(view.members.map(\.id)),
-            leaseRests: { [node] holder in node.colleagues.fence.onLoop { $0.restsUntil(leaseOf: holder) } },
-            formerRests: { [node] name in node.colleagues.fence.onLoop { $0.restsUntil(leaseOfFormer: name) } },
+            leaseRests: { [node] holder in node.fence.restsUntil(leaseOf: holder) },
+            formerRests: { [node] name in node.fence.restsUntil(leaseOfFormer: name) },
             at: node.now, timestamp: node.timestamp,
-            copies: { id in node.colleagues.replicas.onLoop { $0.take(id) } }, into: &effects
+            copies: { id in node.replicas.take(id) }, into: &effects
         )
         keepDeposed()
         // A client that waits for a task of another node now has to ask there.
@@ -351,12 +348,12 @@ actor LocalQueue {
         let wasPaused = owner.isPaused
         defer { if wasPaused, !owner.isPaused { owner.renewWorkers(at: node.now) } }
         owner.isPaused =
-            isDraining || !node.colleagues.views.onLoop { $0.isConfirmed }
-            || !node.colleagues.fence.onLoop { $0.isValid }
+            isDraining || !node.views.isConfirmed
+            || !node.fence.isValid
     }
 
     private func restsUntil(_ ledger: LedgerID) -> Instant? {
-        node.colleagues.fence.onLoop { $0.restsUntil(ledger) }
+        node.fence.restsUntil(ledger)
     }
 
     /// Somebody who was waited for starts nothing any more.
@@ -369,7 +366,7 @@ actor LocalQueue {
     func drain() {
         isDraining = true
         // Nothing begins here any more before anybody hears of it: who takes over does not wait then.
-        node.colleagues.fence.onLoop { $0.drain() }
+        node.fence.drain()
         node.colleagues.workers.onLoop { $0.drain() }
         tellLoad()
         standingChanged()

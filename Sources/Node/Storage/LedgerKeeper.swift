@@ -9,9 +9,10 @@ import ApusWire
 /// One journal holds all ledgers of the node, owned ones and backups alike, so all of them share each sync of the disk.
 /// Now and then everything is written anew, a part at a time and while the ledgers change, so that old segments can go: the
 /// disk follows the live tasks, not the history.
-actor LedgerKeeper {
-    nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+///
+/// `@unchecked`: only touched on the loop.
+final class LedgerKeeper: @unchecked Sendable {
+    let node: NodeContext
 
     let journal: Journal
     private let isNew: Bool
@@ -29,11 +30,11 @@ actor LedgerKeeper {
             recovered, on: node.volume, scheduler: node.scheduler,
             settings: JournalSettings(
                 sync: node.configuration.sync, segmentBytes: node.configuration.journalSegmentBytes),
-            observe: { [node] event in node.colleagues.ledgers.onLoop { $0.happened(event) } })
+            observe: { [node] event in node.ledgers.happened(event) })
     }
 
     /// Returns once the journal exists on the disk: before that, nobody may hear of the store.
-    func open() async {
+    func open(on _: isolated NodeLoop) async {
         if isNew {
             write([.opened])
             await withCheckedContinuation { continuation in journal.whenDurable { _ in continuation.resume() } }
@@ -42,7 +43,7 @@ actor LedgerKeeper {
     }
 
     /// Everything that was handed over is durable when this returns, or the journal has failed.
-    func close() async {
+    func close(on _: isolated NodeLoop) async {
         guard !isClosed else { return }
         isClosed = true
         upkeep?.cancel()
@@ -152,18 +153,17 @@ actor LedgerKeeper {
         let due = node.now + Limits.snapshotInterval
         upkeep = node.scheduler.schedule(after: Limits.snapshotInterval) { [self] in
             node.meters.onLoop.delays.add(max(.zero, node.now - due))
-            onLoop { $0.lookAfter() }
+            lookAfter()
         }
     }
 
     private func wantsSnapshot() -> Bool {
-        let replicas = node.colleagues.replicas
         // What cannot be read is in old segments, and nowhere else: a later version may read it.
-        guard replicas.onLoop({ $0.complaints.isEmpty }) else { return false }
+        guard node.replicas.complaints.isEmpty else { return false }
         let live =
-            node.colleagues.queue.onLoop { $0.owner.liveCost } + replicas.onLoop { $0.liveCost }
+            node.colleagues.queue.onLoop { $0.owner.liveCost } + node.replicas.liveCost
         // A copy that a primary is sending is in old segments: it would be cut in two.
-        return journal.wantsSnapshot(liveBytes: live) && !replicas.onLoop { $0.isReceiving }
+        return journal.wantsSnapshot(liveBytes: live) && !node.replicas.isReceiving
     }
 
     private func beginSnapshot() {
@@ -191,16 +191,16 @@ actor LedgerKeeper {
             return journal.endSnapshot()
         }
         write(part)
-        journal.whenDurable { [self] isDurable in if isDurable { onLoop { $0.goOn() } } }
+        journal.whenDurable { [self] isDurable in if isDurable { goOn() } }
     }
 
     private var ledgers: [LedgerID] {
         let owned = node.colleagues.queue.onLoop { $0.owner.ownedLedgers }
-        return (owned + node.colleagues.replicas.onLoop { $0.ledgers }).sorted()
+        return (owned + node.replicas.ledgers).sorted()
     }
 
     private func copy(of id: LedgerID) -> LedgerCopy? {
-        node.colleagues.queue.onLoop { $0.owner.copy(of: id) } ?? node.colleagues.replicas.onLoop { $0.copy(of: id) }
+        node.colleagues.queue.onLoop { $0.owner.copy(of: id) } ?? node.replicas.copy(of: id)
     }
 }
 

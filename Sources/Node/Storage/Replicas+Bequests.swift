@@ -20,7 +20,7 @@ extension Replicas {
                 "offers all that it holds of a ledger", metadata: ["ledger": "\(id)", "tasks": "\(tasks.count)"])
             bequests[id] = Bequest()
             // A step for each: there may be many.
-            node.scheduler.execute { [self] in onLoop { $0.bequeath(id) } }
+            node.scheduler.execute { [self] in bequeath(id) }
         }
     }
 
@@ -75,7 +75,7 @@ extension Replicas {
         guard !items.isEmpty else {
             guard !bequest.isDone else { return bequeathed(id) }
             bequests[id] = bequest
-            return node.scheduler.execute { [self] in onLoop { $0.bequeath(id) } }
+            return node.scheduler.execute { [self] in bequeath(id) }
         }
         var parts: [LedgerID: [LedgerEntry]] = [:]
         for item in items {
@@ -93,7 +93,7 @@ extension Replicas {
         let answers = Answers(left: requests.count)
         for (primary, request) in requests {
             node.call(.offer, request, at: primary, within: .seconds(2)) { [self, bequest] result in
-                onLoop { $0.answered(id, bequest, answers, result) }
+                answered(id, bequest, answers, result)
             }
         }
     }
@@ -115,7 +115,7 @@ extension Replicas {
         guard !next.isDone else { return bequeathed(id) }
         bequests[id] = next
         // A node that adopts its own answers at once.
-        node.scheduler.execute { [self] in onLoop { $0.bequeath(id) } }
+        node.scheduler.execute { [self] in bequeath(id) }
     }
 
     /// Others have all that the copy here holds. The ledger's primary may count on it nevertheless, by what it was told before.
@@ -131,7 +131,7 @@ extension Replicas {
 
     /// The same part again.
     private func bequeathLater(_ id: LedgerID) {
-        _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in onLoop { $0.bequeath(id) } }
+        _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in bequeath(id) }
     }
 
     /// Who is to have it: the ledger that has accepted it, if there is one, since that may have it already; else all nodes choose

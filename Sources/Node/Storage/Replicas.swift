@@ -4,9 +4,10 @@ import ApusTaskLedger
 import ApusViews
 
 /// The ledgers that this node backs up, and those that it has lost and still has something of.
-actor Replicas {
-    nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+///
+/// `@unchecked`: only touched on the loop.
+final class Replicas: @unchecked Sendable {
+    let node: NodeContext
 
     /// By number; never iterated without sorting.
     private(set) var replicas: [LedgerID: Replica] = [:]  // Bound: ledgers of the view, and old copies.
@@ -69,7 +70,7 @@ actor Replicas {
     }
 
     func write(_ records: [JournalRecord]) {
-        if !records.isEmpty { node.colleagues.ledgers.onLoop { $0.write(records) } }
+        if !records.isEmpty { node.ledgers.write(records) }
     }
 
     // MARK: Requests of primaries
@@ -101,7 +102,7 @@ actor Replicas {
     /// have what the copy here holds.
     private func mayFollow(_ id: LedgerID, in term: Term) -> Bool {
         guard bequests[id] == nil, !awaitsView(id, from: term) else { return false }
-        guard node.colleagues.ledgers.onLoop({ $0.isCongested }) else { return true }
+        guard node.ledgers.isCongested else { return true }
         node.ignore("the disk of \(node.name) does not keep up", at: .replica, "others look for another backup")
         return false
     }
@@ -112,12 +113,12 @@ actor Replicas {
         #endif
         switch answer {
         case .held, .sealed, .mismatch:
-            node.colleagues.ledgers.onLoop { $0.whenDurable { reply(answer) } }
+            node.ledgers.whenDurable { reply(answer) }
         case .copying:
             // Nothing counts before the last part: the primary may go on sending, but not faster than the disk writes. What
             // this node acknowledges to other primaries would wait behind it, and they would release it.
-            let isBehind = node.colleagues.ledgers.onLoop { $0.isBehind }
-            if isBehind { node.colleagues.ledgers.onLoop { $0.whenDurable { reply(answer) } } } else { reply(answer) }
+            let isBehind = node.ledgers.isBehind
+            if isBehind { node.ledgers.whenDurable { reply(answer) } } else { reply(answer) }
         }
     }
 
@@ -254,7 +255,7 @@ actor Replicas {
         guard let primary = node.peers[ledger.primary.name] else { return again(id) }
         let request = OfferRequest(ledger: id, tail: tail.entries)
         node.call(.offer, request, at: primary, within: .seconds(2)) { [self] result in
-            onLoop { $0.offered(id, upTo: end, isWhole: tail.isWhole, result) }
+            offered(id, upTo: end, isWhole: tail.isWhole, result)
         }
     }
 
@@ -277,7 +278,7 @@ actor Replicas {
 
     private func again(_ id: LedgerID) {
         _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in
-            onLoop { if $0.offers.contains(id) { $0.offer(id) } }
+            if offers.contains(id) { offer(id) }
         }
     }
 

@@ -15,9 +15,10 @@ import DequeModule
 /// The same round looks after the results of this node's own tasks: if somebody who kept one has left, drains, or came back
 /// with an empty disk, another node is given it, and the ledger is told (`NodeService.mend`). And it has the copies read and
 /// compared with their checksums now and then (`ScrubPlan`): one that is damaged, or gone, is replaced in the same way.
-actor ResultStore {
-    nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+///
+/// `@unchecked`: only touched on the loop.
+final class ResultStore: @unchecked Sendable {
+    let node: NodeContext
 
     private struct Kept {
         var byteCount: Int
@@ -127,8 +128,8 @@ actor ResultStore {
         var operations: [FileOperation] = [.create(part, reserving: bytes.count), .append(part, bytes)]
         if node.configuration.sync != .never { operations.append(.sync(part)) }
         operations += [.rename(part, to: ResultFile.name(id, bytes.count)), .syncFolder]
-        node.results.perform(operations) { [self] result in
-            onLoop { $0.wrote(id, bytes.count, part, result, completion) }
+        node.resultFiles.perform(operations) { [self] result in
+            wrote(id, bytes.count, part, result, completion)
         }
     }
 
@@ -169,7 +170,7 @@ actor ResultStore {
     }
 
     private func discard(_ file: String) {
-        node.results.perform([.remove(file)]) { [node] result in
+        node.resultFiles.perform([.remove(file)]) { [node] result in
             _ = node.value(of: result, at: .resultFile, "the file \(file) takes room until the next start of this node")
         }
     }
@@ -180,7 +181,7 @@ actor ResultStore {
     func read(_ id: ResultID, from offset: Int, completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
     {
         guard let file = kept[id], offset < file.byteCount else { return completion(.success(nil)) }
-        node.results.load(
+        node.resultFiles.load(
             ResultFile.name(id, file.byteCount), from: offset, count: Limits.resultPartBytes
         ) { [node] result in
             if case .failure(let error) = result {
@@ -191,7 +192,7 @@ actor ResultStore {
     }
 
     /// Few results are brought together at a time, since each may be large. Has to be followed by `endLoad`.
-    func beginLoad() async {
+    func beginLoad(on _: isolated NodeLoop) async {
         guard loads >= Limits.resultLoads else {
             loads += 1
             return
@@ -219,18 +220,16 @@ actor ResultStore {
         if isScrubsTurn { scrub() }
         mend()
         scrub()
-        timer = node.scheduler.schedule(after: Limits.resultRound) { [self] in onLoop { $0.lookAfter() } }
+        timer = node.scheduler.schedule(after: Limits.resultRound) { [self] in lookAfter() }
     }
 
     private func measure() {
-        node.results.room { [self] left in
-            onLoop { store in
-                store.room.measured(left)
-                let room = store.room
-                store.node.colleagues.queue.onLoop { queue in
-                    queue.owner.fileRoom = room.share(
-                        copies: queue.wantedCopies, isArchived: store.node.registry.storesResults)
-                }
+        node.resultFiles.room { [self] left in
+            room.measured(left)
+            let room = room
+            node.colleagues.queue.onLoop { queue in
+                queue.owner.fileRoom = room.share(
+                    copies: queue.wantedCopies, isArchived: node.registry.storesResults)
             }
         }
     }
@@ -261,7 +260,7 @@ actor ResultStore {
         let askedAt = node.now
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             let needs = await service.needs(of: Array(due))
-            node.scheduler.execute { self.onLoop { $0.learned(needs, askedAt: askedAt) } }
+            node.scheduler.execute { self.learned(needs, askedAt: askedAt) }
         }
     }
 
@@ -318,13 +317,11 @@ actor ResultStore {
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             for (id, result) in batch {
                 let holders = await work(id, result)
-                if let holders { node.scheduler.execute { self.onLoop { $0.moved(id, to: holders) } } }
+                if let holders { node.scheduler.execute { self.moved(id, to: holders) } }
             }
             node.scheduler.execute {
-                self.onLoop { store in
-                    store.isMending = false
-                    store.mending = []
-                }
+                self.isMending = false
+                self.mending = []
             }
         }
     }
@@ -375,10 +372,8 @@ actor ResultStore {
         }
         compared[request.id, default: 0] += 1
         scrub(request, from: 0, CRC32C()) { [self] state in
-            onLoop { store in
-                store.compared[request.id, default: 1] -= 1
-                if store.compared[request.id] == 0 { store.compared[request.id] = nil }
-            }
+            compared[request.id, default: 1] -= 1
+            if compared[request.id] == 0 { compared[request.id] = nil }
             completion(state)
         }
     }
@@ -388,23 +383,21 @@ actor ResultStore {
         _ completion: @escaping @Sendable (CopyState) -> Void
     ) {
         read(request.id, from: offset) { [self] result in
-            onLoop { store in
-                guard case .success(let part) = result else { return completion(.unreadable) }
-                var checksum = checksum
-                checksum.update(part ?? [])
-                let end = offset + (part?.count ?? 0)
-                if let part, !part.isEmpty, end < Int(request.byteCount) {
-                    return store.scrub(request, from: end, checksum, completion)
-                }
-                #if PLANTED_BUGS
-                if PlantedBug.isActive(.damageOverlooked) { return completion(.whole) }
-                #endif
-                guard end == Int(request.byteCount), checksum.value == request.checksum else {
-                    store.giveUp(request.id)
-                    return completion(.gone)
-                }
-                completion(.whole)
+            guard case .success(let part) = result else { return completion(.unreadable) }
+            var checksum = checksum
+            checksum.update(part ?? [])
+            let end = offset + (part?.count ?? 0)
+            if let part, !part.isEmpty, end < Int(request.byteCount) {
+                return scrub(request, from: end, checksum, completion)
             }
+            #if PLANTED_BUGS
+            if PlantedBug.isActive(.damageOverlooked) { return completion(.whole) }
+            #endif
+            guard end == Int(request.byteCount), checksum.value == request.checksum else {
+                giveUp(request.id)
+                return completion(.gone)
+            }
+            completion(.whole)
         }
     }
 

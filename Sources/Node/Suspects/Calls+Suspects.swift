@@ -18,7 +18,7 @@ extension NodeContext {
     func suspectWork(of peer: NodeID) {
         guard let suspects else { return }
         let begun =
-            colleagues.replicas.onLoop { replicas in replicas.copies.flatMap { $0.state.begun(by: peer) } }
+            replicas.copies.flatMap { $0.state.begun(by: peer) }
             + colleagues.queue.onLoop { $0.owner.begun(by: peer) }
         let digests = Array(Set(begun.lazy.map(WorkDigest.of)).prefix(Limits.suspects))
         guard !digests.isEmpty else { return }

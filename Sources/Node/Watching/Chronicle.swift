@@ -5,9 +5,10 @@ import ApusWire
 import DequeModule
 
 /// What this node tells those who watch the cluster: its pulse, and its last ten minutes, whether anybody listened or not.
-actor Chronicle {
-    nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+///
+/// `@unchecked`: only touched on the loop.
+final class Chronicle: @unchecked Sendable {
+    let node: NodeContext
 
     private var moments: Deque<NodeMoment> = []
     private var last: TaskOwner.Counters?
@@ -26,10 +27,8 @@ actor Chronicle {
         // At the end of a second of the wall clock: those of several nodes are put beside each other.
         let rest = 1_000_000 - node.scheduler.microsecondsSince1970 % 1_000_000
         timer = node.scheduler.schedule(after: .microseconds(Int64(rest))) { [self] in
-            onLoop { chronicle in
-                chronicle.note()
-                chronicle.setTimer()
-            }
+            note()
+            setTimer()
         }
     }
 
@@ -72,7 +71,7 @@ actor Chronicle {
     }
 
     /// Ascending by owner.
-    private nonisolated func shares(_ counts: [(NodeName?, UInt64)]) -> [NodePulse.Share] {
+    private func shares(_ counts: [(NodeName?, UInt64)]) -> [NodePulse.Share] {
         var sums: [NodeName: UInt64] = [:]
         for (owner, count) in counts { sums[owner ?? node.name, default: 0] += count }
         return sums.sorted { $0.key < $1.key }.prefix(Limits.members).map { NodePulse.Share(owner: $0, count: $1) }

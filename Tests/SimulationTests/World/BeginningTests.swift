@@ -81,11 +81,9 @@ import Testing
         colony.world.run(for: .seconds(1))
         let told = Replies()
         nodes[1].look { core in
-            core.context.colleagues.replicas.onLoop { replicas in
-                let request = AppendRequest(
-                    ledger: ledger.id, term: ledger.term, previous: .start, entries: [], committed: 0, offerAfter: 0)
-                replicas.handle(request) { told.all.append($0) }
-            }
+            let request = AppendRequest(
+                ledger: ledger.id, term: ledger.term, previous: .start, entries: [], committed: 0, offerAfter: 0)
+            core.context.replicas.handle(request) { told.all.append($0) }
         }
         colony.world.run(for: .seconds(1))
         #expect(told.all == [.sealed(ledger.term.next)])

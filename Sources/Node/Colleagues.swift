@@ -1,0 +1,68 @@
+import ApusEventLoop
+
+/// The parts of a node: five actors that face the outside, and the classes behind them, which are only touched on the loop.
+///
+/// A class, since it is looked at with every call from one to another: a value would have all its references counted.
+final class Colleagues: Sendable {
+    let membership: MembershipActor
+    let views: ViewKeeper
+    let queue: LocalQueue
+    let replicas: Replicas
+    let ledgers: LedgerKeeper
+    let fence: PermitKeeper
+    let workers: WorkerPool
+    let archive: ResultArchive
+    let results: ResultStore
+    let desk: WorkerDesk
+    let chronicle: Chronicle
+    let node: NodeCore
+
+    init(
+        membership: MembershipActor, views: ViewKeeper, queue: LocalQueue, replicas: Replicas, ledgers: LedgerKeeper,
+        fence: PermitKeeper, workers: WorkerPool, archive: ResultArchive, results: ResultStore, desk: WorkerDesk,
+        chronicle: Chronicle, node: NodeCore
+    ) {
+        self.membership = membership
+        self.views = views
+        self.queue = queue
+        self.replicas = replicas
+        self.ledgers = ledgers
+        self.fence = fence
+        self.workers = workers
+        self.archive = archive
+        self.results = results
+        self.desk = desk
+        self.chronicle = chronicle
+        self.node = node
+    }
+}
+
+// The classes are called directly. Debug builds check the thread.
+extension NodeContext {
+    var views: ViewKeeper { colleaguesOnLoop.views }
+    var fence: PermitKeeper { colleaguesOnLoop.fence }
+    var ledgers: LedgerKeeper { colleaguesOnLoop.ledgers }
+    var replicas: Replicas { colleaguesOnLoop.replicas }
+    var results: ResultStore { colleaguesOnLoop.results }
+    var chronicle: Chronicle { colleaguesOnLoop.chronicle }
+
+    private var colleaguesOnLoop: Colleagues {
+        loop.assertIsolated("Only on the loop: go there by `loop.run`.")
+        return colleagues
+    }
+}
+
+/// The way of a task to the loop, for what is no actor. It has no state.
+actor NodeLoop {
+    nonisolated let unownedExecutor: UnownedSerialExecutor
+
+    init(_ scheduler: any Scheduler) { unownedExecutor = scheduler.serialExecutor }
+
+    func run<Value: Sendable>(_ body: @Sendable () throws -> Value) rethrows -> Value { try body() }
+}
+
+extension Actor {
+    /// Calls an actor of the same loop, at once and in place. Traps off the loop.
+    @inline(__always)
+    nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value { assumeIsolated(body) }
+}
