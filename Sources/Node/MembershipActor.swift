@@ -12,9 +12,7 @@ actor MembershipActor {
     private var machine: Membership
     private let codec: GossipCodec
     private var channel: (any DatagramChannel)?
-    private var timer: (any ScheduledAction)?
-    /// When it comes; nil: none is set.
-    private var timerAt: Instant?
+    private let alarm: Alarm<Instant>
     /// Rises whenever a member has changed: its state, its profile, what is proven of it, or whether it drains.
     private(set) var version: UInt64 = 0
     /// Where to ask for the cluster: the seeds, and who was in it when this process began. The seeds may have left for good.
@@ -31,6 +29,7 @@ actor MembershipActor {
 
     init(_ node: NodeContext, known view: View?, seed: UInt64) {
         self.node = node
+        alarm = Alarm(on: node.scheduler)
         // The seeds come last: if there are too many, these are kept.
         let seeds = node.configuration.seeds.flatMap(\.addresses)
         let known = (view?.members ?? []).map(\.profile.gossip).filter {
@@ -83,7 +82,7 @@ actor MembershipActor {
 
     func stop() {
         isStopped = true
-        timer?.cancel()
+        alarm.cancel()
         channel?.close()
         channel = nil
         finishLeaving()
@@ -126,21 +125,12 @@ actor MembershipActor {
         var effects: [Membership.Effect] = []
         machine.handle(event, at: node.now, into: &effects)
         for effect in effects { carryOut(effect) }
-        setTimer()
+        setAlarm()
     }
 
-    /// A timer that comes too early only looks and is set again: that is cheaper than to set it anew with every datagram.
-    private func setTimer() {
+    private func setAlarm() {
         let due = machine.nextDeadline
-        if let timerAt, timerAt <= due { return }
-        timer?.cancel()
-        timerAt = due
-        timer = node.scheduler.schedule(after: max(due - node.now, .zero)) { [self] in
-            onLoop { actor in
-                actor.timerAt = nil
-                actor.handle(.tick)
-            }
-        }
+        alarm.set(for: due, after: due - node.now) { [self] in onLoop { $0.handle(.tick) } }
     }
 
     private func carryOut(_ effect: Membership.Effect) {

@@ -27,9 +27,8 @@ final class PermitKeeper: @unchecked Sendable {
     private var view: View?
     private var wasValid = false
     private var period: (any ScheduledAction)?
-    private var expiry: (any ScheduledAction)?
-    /// When it comes, by `clock`; nil: none is set.
-    private var expiryAt: Instant?
+    /// By `clock`.
+    private let expiry: Alarm<Instant>
     private var isStopped = false
     private var isDraining = false
     /// What processes of voters have said of that. See `SuccessionKnowledge`.
@@ -39,6 +38,7 @@ final class PermitKeeper: @unchecked Sendable {
 
     init(_ node: NodeContext, known view: View?) {
         self.node = node
+        expiry = Alarm(on: node.scheduler)
         rests = LedgerRests(known: view, at: node.now)
     }
 
@@ -50,7 +50,7 @@ final class PermitKeeper: @unchecked Sendable {
     func stop() {
         isStopped = true
         period?.cancel()
-        expiry?.cancel()
+        expiry.cancel()
         gate.open(until: nil)
     }
 
@@ -121,15 +121,7 @@ final class PermitKeeper: @unchecked Sendable {
         let end = permit.expiresAt
         gate.open(until: isDraining ? nil : end)
         let isValid = isValid
-        // One that comes too early only looks and is set again: cheaper than to set it anew with every answer.
-        if let end, isValid, expiryAt.map({ end < $0 }) ?? true {
-            expiry?.cancel()
-            expiryAt = end
-            expiry = node.scheduler.schedule(after: max(end - clock, .zero)) { [self] in
-                expiryAt = nil
-                reconsider()
-            }
-        }
+        if let end, isValid { expiry.set(for: end, after: end - clock) { [self] in reconsider() } }
         guard isValid != wasValid else { return }
         wasValid = isValid
         if !isValid, end != nil {

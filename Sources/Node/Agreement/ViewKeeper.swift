@@ -27,8 +27,7 @@ final class ViewKeeper: @unchecked Sendable {
     var isStopped = false
     var random: SeededGenerator
 
-    private var timer: (any ScheduledAction)?
-    private var timerAt = Instant.distantFuture
+    private let alarm: Alarm<Instant>
     private var nextLook = Instant.zero
 
     /// What has been said about the view that is installed.
@@ -72,6 +71,7 @@ final class ViewKeeper: @unchecked Sendable {
 
     init(_ node: NodeContext, record: VoterRecord, former: Generation?, seed: UInt64) {
         self.node = node
+        alarm = Alarm(on: node.scheduler)
         starts = former.map { ($0, record.generation) }
         random = SeededGenerator(seed: seed)
         startedAt = node.now
@@ -157,13 +157,12 @@ final class ViewKeeper: @unchecked Sendable {
 
     func stop() {
         isStopped = true
-        timer?.cancel()
+        alarm.cancel()
         endForcing(.failure(.stopped))
         endChanges()
     }
 
     private func tick() {
-        timerAt = .distantFuture
         guard !isStopped else { return }
         handle(.tick)
         tell(.tick)
@@ -190,10 +189,7 @@ final class ViewKeeper: @unchecked Sendable {
         for deadline in [agreement.nextDeadline, tie.nextDeadline, rollCall.due] {
             if let deadline { due = min(due, deadline) }
         }
-        guard due < timerAt else { return }
-        timer?.cancel()
-        timerAt = due
-        timer = node.scheduler.schedule(after: max(due - node.now, .zero)) { [self] in tick() }
+        alarm.set(for: due, after: due - node.now) { [self] in tick() }
     }
 
     /// A view that was decided without this node, and whose news was lost, is fetched from a node that says to have it.

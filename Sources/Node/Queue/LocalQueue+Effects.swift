@@ -14,14 +14,14 @@ extension LocalQueue {
         for effect in effects {
             switch effect {
             case .replicate(let replication): replicate(replication)
-            case .accepted(let request): requests.removeValue(forKey: request)?(true)
-            case .unconfirmed(let request): requests.removeValue(forKey: request)?(false)
+            case .accepted(let request): commits.tell(request, isCommitted: true)
+            case .unconfirmed(let request): commits.tell(request, isCommitted: false)
             case .start(let assignment): starts.append(assignment)
             case .grant(let assignments, let thief): grant(assignments, to: thief)
             case .stop(let attempt, let holder): node.tell(.stop, [attempt], to: holder)
             case .settled(let attempts, let executor): settled[executor, default: []] += attempts
             case .ended(let record):
-                tellWaiters(record.id, record)
+                ends.tell(record.id, record)
                 if watchers.has(record.id) { ended.append(record) }
                 node.colleagues.archive.onLoop { $0.ended(record) }
                 node.configuration.whenEnded?(record, node.timestamp)

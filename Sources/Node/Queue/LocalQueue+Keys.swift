@@ -16,7 +16,7 @@ extension LocalQueue {
             return reply(.full(retryAfter: retryAfter))
         }
         do throws(KeyedRefusal) {
-            let number = newRequest()
+            let number = commits.newRequest()
             let decisions = try owner.submit(
                 request.specs, ids: request.ids, isAgain: request.isAgain, home: request.home, request: number,
                 at: node.now)
@@ -37,7 +37,7 @@ extension LocalQueue {
 
     /// Another home hands over what it knows of some keys.
     func take(_ shipment: KeyShipment, _ reply: @escaping @Sendable (Bool) -> Void) {
-        let number = newRequest()
+        let number = commits.newRequest()
         guard owner.take(shipment, request: number) else { return reply(false) }
         whenCommitted(number) { reply($0) }
         turn()

@@ -35,7 +35,7 @@ extension LocalQueue {
                 batches.append(Batch(home: owner.home, specs: specs[...], ids: (ids ?? made)[...], done: done))
                 return turn()
             }
-            let request = newRequest()
+            let request = commits.newRequest()
             let ids = try owner.submit(
                 specs, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970)
             whenCommitted(request) { isCommitted in
@@ -67,7 +67,7 @@ extension LocalQueue {
         batch.specs.removeFirst(part.count)
         batch.ids.removeFirst(part.count)
         batch.accepted += ids
-        let request = newRequest()
+        let request = commits.newRequest()
         do throws(OwnerRefusal) {
             _ = try owner.submit(
                 part, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970,
@@ -134,14 +134,6 @@ extension LocalQueue {
         owner.makeIDs(for: ledger, count: count, microseconds: node.scheduler.microsecondsSince1970)
     }
 
-    /// Without a majority, or while the disk hangs, nothing is committed: a client that waits is told, and may ask again later.
-    func giveUpRequests() {
-        while let first = deadlines.first, requests[first.request] == nil || first.at <= node.now {
-            deadlines.removeFirst()
-            requests.removeValue(forKey: first.request)?(false)
-        }
-    }
-
     // MARK: Looking
 
     func lookup(_ id: TaskID, wait limit: Duration, _ reply: @escaping @Sendable (LookupReply) -> Void) {
@@ -176,7 +168,7 @@ extension LocalQueue {
     }
 
     func cancel(_ id: TaskID, _ reply: @escaping @Sendable (CancelReply) -> Void) {
-        let number = newRequest()
+        let number = commits.newRequest()
         let decision = owner.cancel(id, request: number, timestamp: node.timestamp, into: &effects)
         let tell = { @Sendable (record: TaskRecord?) in reply(CancelReply(decision: decision, record: record)) }
         switch decision {

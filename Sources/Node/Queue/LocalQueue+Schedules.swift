@@ -37,21 +37,13 @@ extension LocalQueue {
     }
 
     private func setScheduleAlarm() {
-        guard let at = timetable.nextLook else {
-            scheduleAlarm?.cancel()
-            scheduleAlarmAt = nil
-            return
-        }
-        if let scheduleAlarmAt, scheduleAlarmAt <= at { return }
-        scheduleAlarm?.cancel()
-        scheduleAlarmAt = at
+        guard let at = timetable.nextLook else { return scheduleAlarm.cancel() }
         let rest = Duration.milliseconds(at.milliseconds - node.timestamp.milliseconds)
         let wait = min(max(rest, .microseconds(100)), Limits.scheduleAlarm)
-        scheduleAlarm = node.scheduler.schedule(after: wait) { [self] in onLoop { $0.fireDue() } }
+        scheduleAlarm.set(for: at, after: wait) { [self] in onLoop { $0.fireDue() } }
     }
 
     private func fireDue() {
-        scheduleAlarmAt = nil
         let now = node.timestamp
         // The others in a turn of their own.
         for _ in 0..<Limits.firingsPerTurn {
@@ -114,7 +106,7 @@ extension LocalQueue {
         else {
             return "no id could be made"
         }
-        let number = newRequest()
+        let number = commits.newRequest()
         do throws(KeyedRefusal) {
             let decision = try owner.fire(
                 spec, id: id, overlap: schedule.overlap, home: home.id, request: number, at: node.now,

@@ -24,7 +24,7 @@ extension LocalQueue {
             &sweep, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
             request: {
                 tally.open += 1
-                let number = newRequest()
+                let number = commits.newRequest()
                 whenCommitted(number) { tally.committed($0) }
                 return number
             },
@@ -102,7 +102,7 @@ extension LocalQueue {
     }
 
     private func cancel(_ id: TaskID, _ tally: Tally) -> CancelDecision {
-        let number = newRequest()
+        let number = commits.newRequest()
         let decision = owner.cancel(id, request: number, timestamp: node.timestamp, into: &effects)
         if decision == .cancelled || decision == .requested {
             tally.open += 1

@@ -15,7 +15,7 @@ extension LocalQueue {
     }
 
     func carryOut(_ wish: WishRequest, _ reply: @escaping @Sendable (WishReply) -> Void) {
-        let number = newRequest()
+        let number = commits.newRequest()
         let decision = owner.carryOut(
             wish.wish, for: wish.task, request: number, at: node.now, timestamp: node.timestamp)
         #if PLANTED_BUGS

@@ -17,7 +17,7 @@ extension LocalQueue {
             return reply(WorkerGrant(holder: holder, assignments: [], stopped: stopped, offers: offers(for: visit)))
         }
         let ledgers = Set(tasks.map(\.ledger)).sorted()
-        let commits = Gathering(Set<LedgerID>(), of: ledgers.count) { [self] committed in
+        let gathering = Gathering(Set<LedgerID>(), of: ledgers.count) { [self] committed in
             let lost = tasks.filter { !committed.contains($0.ledger) }
             if !lost.isEmpty { onLoop { $0.takeBack(lost) } }
             let given = tasks.filter { committed.contains($0.ledger) }
@@ -28,9 +28,9 @@ extension LocalQueue {
             reply(WorkerGrant(holder: holder, assignments: given, stopped: stopped, offers: offers))
         }
         for ledger in ledgers {
-            let request = newRequest()
+            let request = commits.newRequest()
             owner.whenCommitted(request, in: ledger)
-            whenCommitted(request) { isCommitted in commits.add { if isCommitted { $0.insert(ledger) } } }
+            whenCommitted(request) { isCommitted in gathering.add { if isCommitted { $0.insert(ledger) } } }
         }
     }
 
@@ -69,7 +69,7 @@ extension LocalQueue {
             reply($0)
         }
         for (place, report) in reports.enumerated() {
-            let request = newRequest()
+            let request = commits.newRequest()
             let isTaken = owner.take(
                 report.report, of: report.holder, request: request, at: node.now, timestamp: node.timestamp,
                 into: &effects)
@@ -95,7 +95,7 @@ extension LocalQueue {
         }
         #endif
         if answer == .noted, news.news.checkpoint != nil {
-            let request = newRequest()
+            let request = commits.newRequest()
             owner.whenCommitted(request, in: news.news.attempt.ledger)
             whenCommitted(request) { isCommitted in reply(isCommitted ? .noted : nil) }
         } else {

@@ -37,7 +37,7 @@ extension LocalQueue {
     /// Nil: nobody knows whether they were accepted.
     func extend(_ wanted: ExtensionRequest, _ reply: @escaping @Sendable (ExtensionDecision?) -> Void) {
         guard mayVouch, !isDraining else { return reply(.unknown) }
-        let number = newRequest()
+        let number = commits.newRequest()
         let decision = owner.extendWorkflow(
             wanted.workflow, wanted.specs, ids: wanted.ids, request: number, at: node.now)
         #if PLANTED_BUGS

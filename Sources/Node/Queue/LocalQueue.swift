@@ -24,9 +24,7 @@ actor LocalQueue {
     private(set) var isDraining = false
     private(set) var isStopped = false
     private var isTurnDue = false
-    private var alarm: (any ScheduledAction)?
-    /// When it comes; nil: none is set.
-    private var alarmAt: Instant?
+    private let alarm: Alarm<Instant>
     private var upkeep: (any ScheduledAction)?
     /// Nothing was under way when the upkeep was last set, so that it comes later.
     private var isUpkeepSlow = false
@@ -38,17 +36,8 @@ actor LocalQueue {
     var batches: Deque<Batch> = []
     /// Those that are not over after their first step. See `inSteps`.
     var searches: Deque<() -> Bool> = []
-    /// What waits for a commit.
-    var requests: [UInt64: (Bool) -> Void] = [:]  // Bound: requests that wait for a commit.
-    var deadlines: Deque<(request: UInt64, at: Instant)> = []
-    private var lastRequest: UInt64 = 0
-    /// Who waits for a task's end.
-    private var waiters: [TaskID: [UInt64: Waiter]] = [:]  // Bound: clients that wait.
-
-    private struct Waiter {
-        let done: @Sendable (TaskRecord?) -> Void
-        let timer: any ScheduledAction
-    }
+    let commits = CommitWaiters()
+    let ends: EndWaiters
     var takeovers = Takeovers()
     /// Nodes whose tasks wait for tasks of this one. See `LocalQueue+Parents`.
     var watchers = Watchers()
@@ -60,19 +49,12 @@ actor LocalQueue {
     /// Why replicas did not take what they were sent last; and those that a view is to replace, by the view of which that was asked.
     var replicaErrors: [NodeName: PeerError] = [:]  // Bound: members.
     var released: [NodeName: UInt64] = [:]  // Bound: members of the view.
-    /// Of queues with a rate or a limit on concurrency: what this node lends as their home, and who waits for its answer.
-    var home = QueueHome()
-    /// In which terms it serves the ledgers that make it one.
-    var homeTerms: [LedgerID: Term] = [:]  // Bound: ledgers of the view.
-    var claimants: [Claimant: (number: UInt64, reply: @Sendable (CreditLoan) -> Void)] = [:]  // Bound: settings.
-    var homeAlarm: (any ScheduledAction)?
-    var homeAlarmAt: Instant?
+    let lender: CreditLender
     /// Nodes at which workers wait for tasks.
     var desks = WaitingDesks()
     /// The schedules whose home this node is.
     var timetable = Timetable()
-    var scheduleAlarm: (any ScheduledAction)?
-    var scheduleAlarmAt: Timestamp?
+    let scheduleAlarm: Alarm<Timestamp>
     /// Effects that were caused by an event and wait for the turn.
     var effects: [OwnerEffect] = []
 
@@ -96,6 +78,10 @@ actor LocalQueue {
     /// - Parameter taskTypes: what this node can run.
     init(_ node: NodeContext, taskTypes: Set<String>, seed: UInt64) {
         self.node = node
+        alarm = Alarm(on: node.scheduler)
+        scheduleAlarm = Alarm(on: node.scheduler)
+        ends = EndWaiters(on: node.scheduler)
+        lender = CreditLender(node)
         var settings = TaskOwner.Settings(
             slots: node.configuration.slots, maxQueued: node.configuration.maxQueued,
             maxQueuedBytes: node.configuration.maxQueuedBytes, hasRegistry: node.registry.storesResults)
@@ -114,14 +100,14 @@ actor LocalQueue {
     func stop() {
         writeDown()
         isStopped = true
-        alarm?.cancel()
-        homeAlarm?.cancel()
-        scheduleAlarm?.cancel()
+        alarm.cancel()
+        lender.stop()
+        scheduleAlarm.cancel()
         upkeep?.cancel()
-        for request in requests.keys.sorted() { requests.removeValue(forKey: request)?(false) }
+        commits.giveUpAll()
         for batch in batches { batch.done(.failure(.unconfirmed(batch.accepted + batch.ids))) }
         batches = []
-        for id in waiters.keys.sorted() { tellWaiters(id, nil) }
+        ends.dismiss()
     }
 
     // MARK: Turns
@@ -212,15 +198,10 @@ actor LocalQueue {
         for request in unserved { parking.putBack(request) }
     }
 
-    /// One that comes too early only looks and is set again: cheaper than to set it anew with every turn.
     private func setAlarm() {
-        guard let at = owner.nextAlarm else { return }
-        if let alarmAt, alarmAt <= at { return }
-        alarm?.cancel()
-        alarmAt = at
-        alarm = node.scheduler.schedule(after: max(at - node.now, .zero)) { [self] in
+        guard let due = owner.nextAlarm else { return }
+        alarm.set(for: due, after: due - node.now) { [self] in
             onLoop {
-                $0.alarmAt = nil
                 $0.owner.wake(at: $0.node.now, timestamp: $0.node.timestamp)
                 $0.turn()
             }
@@ -243,7 +224,7 @@ actor LocalQueue {
             for (holder, attempts) in owner.doubts() { askHolds(attempts, of: holder) }
         }
         logConcerns()
-        giveUpRequests()
+        commits.giveUp(at: node.now)
         let wallClock = settledClock.timestamp(node.timestamp, boottime: node.scheduler.boottime)
         owner.boundLetters(wallClock: wallClock)
         owner.measureDrain(at: node.now)
@@ -263,7 +244,7 @@ actor LocalQueue {
 
     /// Nothing is under way on this node: whatever changes that causes a turn.
     private var isAtRest: Bool {
-        requests.isEmpty && effects.isEmpty && !isDraining && owner.isAtRest { node.isLinked($0) }
+        commits.isEmpty && effects.isEmpty && !isDraining && owner.isAtRest { node.isLinked($0) }
             && !node.colleagues.workers.onLoop { $0.isBusy }
     }
 
@@ -315,7 +296,7 @@ actor LocalQueue {
         )
         keepDeposed()
         // A client that waits for a task of another node now has to ask there.
-        for id in waiters.keys.sorted() where owner.task(id) == nil { tellWaiters(id, nil) }
+        ends.dismiss { owner.task($0) == nil }
         if let gone = watchers.keep(only: owner.ownedLedgers) { node.discard(Remains(gone)) }
         for takeover in made {
             guard let from = previous?.ledger(takeover.ledger)?.primary.name, from != node.name else { continue }
@@ -378,7 +359,7 @@ actor LocalQueue {
         owner.returned(as: identity)
         candidates = nil
         toldLoad = nil
-        for id in waiters.keys.sorted() { tellWaiters(id, nil) }
+        ends.dismiss()
         standingChanged()
     }
 
@@ -392,43 +373,15 @@ actor LocalQueue {
 
     // MARK: Waiting
 
-    /// A number for what is about to be appended to ledgers.
-    func newRequest() -> UInt64 {
-        lastRequest += 1
-        return lastRequest
-    }
-
     /// `done` is called once what was appended under this number is committed (true), cannot be any more here, or still is not
     /// after `Limits.commitDeadline`. In the turn in which it was appended: commits are looked at when that ends.
     func whenCommitted(_ request: UInt64, _ done: @escaping (Bool) -> Void) {
-        requests[request] = done
-        deadlines.append((request, node.now + Limits.commitDeadline))
+        commits.wait(for: request, until: node.now + Limits.commitDeadline, done)
     }
 
-    func wait(for id: TaskID, atMost limit: Duration, _ done: @escaping @Sendable (TaskRecord?) -> Void) {
-        lastRequest += 1
-        let key = lastRequest
-        let timer = node.scheduler.schedule(after: limit) { [self] in
-            onLoop { queue in
-                guard let waiter = queue.waiters[id]?.removeValue(forKey: key) else { return }
-                if queue.waiters[id]?.isEmpty == true { queue.waiters[id] = nil }
-                let record = queue.owner.task(id)
-                waiter.done(record.flatMap { queue.owner.isTellable($0) ? $0 : nil })
-            }
-        }
-        waiters[id, default: [:]][key] = Waiter(done: done, timer: timer)
-    }
-
-    func tellWaiters(_ id: TaskID, _ record: TaskRecord?) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.waitersForgotten), record == nil {
-            return waiters.removeValue(forKey: id)?.values.forEach { $0.timer.cancel() } ?? ()
-        }
-        #endif
-        guard let all = waiters.removeValue(forKey: id) else { return }
-        for key in all.keys.sorted() {
-            all[key]?.timer.cancel()
-            all[key]?.done(record)
+    func wait(for id: TaskID, atMost limit: Duration, _ done: @escaping EndWaiters.Completion) {
+        ends.wait(for: id, atMost: limit, done) { [self] in
+            onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isTellable($0) ? $0 : nil } }
         }
     }
 
@@ -465,7 +418,7 @@ actor LocalQueue {
     /// `reply` is called with true once what was adopted is committed: the copy that offers it may be the last one.
     func offered(_ request: OfferRequest, _ reply: @escaping @Sendable (Bool) -> Void) {
         guard owner.term(of: request.ledger) != nil else { return reply(false) }
-        let number = newRequest()
+        let number = commits.newRequest()
         owner.adopt(
             request.tail, into: request.ledger, from: request.bequeather.map { ($0, node.timestamp) }, request: number,
             at: node.now, effects: &effects)
