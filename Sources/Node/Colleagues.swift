@@ -11,7 +11,7 @@ final class Colleagues: Sendable {
     let ledgers: LedgerKeeper
     let fence: PermitKeeper
     let workers: WorkerPool
-    let archive: ResultArchive
+    let archive: RegistryLink
     let results: ResultStore
     let desk: WorkerDesk
     let chronicle: Chronicle
@@ -19,7 +19,7 @@ final class Colleagues: Sendable {
 
     init(
         membership: MembershipActor, views: ViewKeeper, queue: LocalQueue, replicas: Replicas, ledgers: LedgerKeeper,
-        fence: PermitKeeper, workers: WorkerPool, archive: ResultArchive, results: ResultStore, desk: WorkerDesk,
+        fence: PermitKeeper, workers: WorkerPool, archive: RegistryLink, results: ResultStore, desk: WorkerDesk,
         chronicle: Chronicle, node: NodeCore
     ) {
         self.membership = membership
@@ -44,6 +44,7 @@ extension NodeContext {
     var ledgers: LedgerKeeper { colleaguesOnLoop.ledgers }
     var replicas: Replicas { colleaguesOnLoop.replicas }
     var results: ResultStore { colleaguesOnLoop.results }
+    var outcomes: OutcomeWriter { colleaguesOnLoop.archive.outcomes }
     var chronicle: Chronicle { colleaguesOnLoop.chronicle }
 
     private var colleaguesOnLoop: Colleagues {

@@ -49,7 +49,7 @@ package final class NodeCore: Sendable {
             ledgers: LedgerKeeper(context, recovered: stored.journal),
             fence: PermitKeeper(context, known: stored.record.view),
             workers: WorkerPool(context, handlers: handlers, seed: random.next()),
-            archive: ResultArchive(context, candidate: ClusterID(high: random.next(), low: random.next())),
+            archive: RegistryLink(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
             desk: WorkerDesk(context, types: stored.workerTypes), chronicle: Chronicle(context), node: self)
     }

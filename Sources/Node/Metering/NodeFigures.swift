@@ -59,7 +59,7 @@ extension LocalQueue {
             syncTimes: node.ledgers.journal.syncTimes,
             isRegistryConnected: colleagues.archive.onLoop { $0.isConnected },
             unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
-            registryNeed: colleagues.archive.onLoop { $0.need.bytes(at: node.now) },
+            registryNeed: node.outcomes.need.bytes(at: node.now),
             links: node.peers.values.count { node.isLinked($0) }, missingLinks: missingLinks.count,
             shortResults: node.results.short, lateSchedules: timetable.late.count,
             files: node.results.room, concerns: concerns,

@@ -23,7 +23,7 @@ extension LocalQueue {
             case .ended(let record):
                 ends.tell(record.id, record)
                 if watchers.has(record.id) { ended.append(record) }
-                node.colleagues.archive.onLoop { $0.ended(record) }
+                node.outcomes.ended(record)
                 node.configuration.whenEnded?(record, node.timestamp)
             case .deposed(let copy): node.replicas.deposed(copy)
             case .ship(let shipment): ship(shipment)

@@ -402,7 +402,7 @@ actor LocalQueue {
             if PlantedBug.isActive(.redisBeforeCommit), let record = owner.task(report.attempt.id),
                 record.status.isFinal
             {
-                node.colleagues.archive.onLoop { $0.ended(record) }
+                node.outcomes.ended(record)
             }
             #endif
         }

@@ -104,7 +104,7 @@ import Testing
             guard let record = actors.queue.onLoop({ $0.owner.task(id) }), record.status == .completed else {
                 return false
             }
-            actors.archive.onLoop { $0.ended(record) }
+            core.context.outcomes.ended(record)
             return true
         }
         #expect(isItsTurn == true)
