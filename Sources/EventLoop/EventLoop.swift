@@ -6,8 +6,8 @@ import Glibc
 /// One libuv loop on one thread: where a node's actors run, and where its sockets, timers and files call back.
 ///
 /// Life: `init` -> `start` -> `shutdown` (or `stop`). Jobs may be handed over at any time: before `start` they wait,
-/// after the shutdown they run on a serial queue. One turn of the loop is: timers, a batch of jobs, waiting for I/O,
-/// the callbacks of I/O, a batch of jobs. While jobs remain it does not wait.
+/// after the shutdown they run on a serial queue. One turn of the loop is: the callbacks of I/O, a batch of jobs, timers,
+/// a batch of jobs, the phases of `TurnEnd`, waiting for I/O. While jobs remain it does not wait.
 ///
 /// Shutdown, in this order: hooks run in the order in which they were added, in which components close what they have;
 /// what is in flight in libuv's pool ends and calls back; timers that did not fire never will; jobs that were handed
@@ -43,6 +43,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private let pulse: UnsafeMutablePointer<uv_timer_t>
 
     private var isNoted = false
+    private var turnEnd = TurnEnd()
     /// By CLOCK_BOOTTIME; nil: it waits.
     private var turnBegan: Instant?
     /// What the thread had worked by the end of the last turn. It waits without work.
@@ -119,6 +120,11 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     public func execute(_ job: @escaping @Sendable () -> Void) { queue.enqueue(.action(job), owner: self) }
 
+    public func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void) {
+        guard queue.isOnThread, !isClosing else { return execute(job) }
+        turnEnd.add(job, to: phase)
+    }
+
     /// Never early; late by at most a millisecond if the loop is free. Actions that are due in the same millisecond
     /// run in the order of the calls. With a delay of zero or less the action runs after the jobs that are there, so
     /// one that schedules itself again lets I/O through. During a shutdown the action never runs.
@@ -193,10 +199,29 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     /// Runs jobs that were handed over, for a moment: then it is the sockets' turn. Returns whether some remain.
     private func runJobs() -> Bool {
-        let began = LoopClock.boottime()
+        watch()
+        let began = lastSign
         return queue.drain {
             watch()
             return lastSign - began < Self.jobsPatience
+        }
+    }
+
+    /// Returns whether something is left for the next turn.
+    private func endTurn() -> Bool {
+        let began = lastSign
+        while !runJobs(), lastSign - began < TurnEnd.patience {
+            guard let phase = turnEnd.nextPhase else { return false }
+            run(phase)
+        }
+        for phase in TurnPhase.allCases { run(phase) }
+        return true
+    }
+
+    private func run(_ phase: TurnPhase) {
+        for job in turnEnd.take(phase) {
+            watch()
+            job()
         }
     }
 
@@ -295,7 +320,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     private func prepareToWait() {
         note(isNewTurn: false)
-        if runJobs() {
+        if endTurn() {
             uv_idle_start(noWait) { _ in }  // Dropped: no error comes here.
         } else {
             uv_idle_stop(noWait)
@@ -312,6 +337,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// Runs on the loop. When everything is closed that is closed here, `uv_run` returns.
     private func closeComponents() {
         isClosing = true
+        for job in turnEnd.takeAll() { job() }
         let hooks = hooks
         self.hooks = []
         for hook in hooks { hook.run() }

@@ -61,9 +61,12 @@ final class JobQueue: @unchecked Sendable {
 
     init() { late.setSpecific(key: lateKey, value: true) }
 
+    /// Whether the caller is the loop's thread, and that has not closed.
+    var isOnThread: Bool { thread.load(ordering: .relaxed) == UInt(pthread_self()) }
+
     /// Whether the caller runs where the jobs run.
     var isCurrent: Bool {
-        if thread.load(ordering: .relaxed) == UInt(pthread_self()) { return true }
+        if isOnThread { return true }
         return isLate.load(ordering: .acquiring) && DispatchQueue.getSpecific(key: lateKey) == true
     }
 
@@ -78,7 +81,7 @@ final class JobQueue: @unchecked Sendable {
 
     /// - Parameter owner: what keeps the job's executor alive if the loop does not any more.
     func enqueue(_ job: LoopJob, owner: some AnyObject & Sendable) {
-        if thread.load(ordering: .relaxed) == UInt(pthread_self()) {
+        if isOnThread {
             local.append(job)
             return
         }

@@ -24,6 +24,9 @@ public protocol Scheduler: AnyObject, Sendable {
     /// Runs `job` on the loop, after what was handed over before it. From any thread; many jobs share one wake-up.
     func execute(_ job: @escaping @Sendable () -> Void)
 
+    /// Runs `job` at the end of this turn: see `TurnEnd`. Off the loop it is an ordinary job.
+    func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void)
+
     /// Runs `action` on the loop once `delay` has passed. Only on the loop. It runs on the loop's thread, so an actor's
     /// `assumeIsolated` works in it.
     func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction

@@ -22,7 +22,7 @@ extension Journal {
     func flushSoon() {
         guard !isFlushDue, !isBusy else { return }
         isFlushDue = true
-        scheduler.execute { [self] in flush() }
+        scheduler.execute(in: .flush) { [self] in flush() }
     }
 
     func flush() {
@@ -91,13 +91,11 @@ extension Journal {
         let began = scheduler.now
         volume.perform(operations(of: step)) { [self] result in
             isBusy = false
-            // What completions append joins the next group, which is written after them.
-            isFlushDue = true
             switch result {
             case .success: succeeded(step, took: scheduler.now - began)
             case .failure(let failure): failed(step, failure)
             }
-            flush()
+            flushSoon()
         }
     }
 

@@ -60,6 +60,7 @@ actor WorkerPool {
     nonisolated var taskTypes: [String] { handlers.keys.sorted() }
     /// Types whose tasks can run in processes of their own.
     nonisolated let isolableTypes: Set<String>
+    nonisolated func isBrief(_ spec: TaskSpec) -> Bool { handlers[spec.type]?.isBrief(spec) ?? false }
     var freeSlots: Int { isDraining ? 0 : holder.freeSlots }
     var running: [LeaseHolder.Running] { holder.running.compactMap { $0 } }
     var isIdle: Bool { holder.isIdle }
@@ -238,7 +239,7 @@ actor WorkerPool {
         let gate = node.fence.gate
         let pass = gate.pass
         let beginning = Beginning()
-        let executor = handler.isBrief(input) ? scheduler.taskExecutor : node.handlerExecutor
+        let executor = handler.isBrief(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
         let task = Task.detached(executorPreference: executor) { [self] in
             // The loop has checked it; this thread may have been held up since.
             let mayStart = gate.isOpen(for: pass, at: scheduler.boottime) && beginning.begin(at: scheduler.now)
@@ -364,10 +365,15 @@ actor WorkerPool {
     /// Sends what this turn has brought: reports, beginnings, requests for work.
     func turn() {
         guard !isStopped else { return }
+        tellOwners()
+        steal()
+    }
+
+    func tellOwners() {
+        guard !isStopped else { return }
         // In this order: an attempt that ended in the turn in which it began has a beginning all the same.
         tellBegun()
         report()
-        steal()
     }
 
     /// Reports what ended since the last turn; and, each `Limits.reportInterval`, all that is not settled.
@@ -380,6 +386,7 @@ actor WorkerPool {
             _ = holder.takeFresh()
             nextRound = now + Limits.reportInterval
         }
+        guard !reports.isEmpty else { return }
         var due: [NodeName: [AttemptReport]] = [:]
         var hopeless: [AttemptID] = []
         for report in reports {

@@ -11,9 +11,10 @@ public protocol TaskHandler: Sendable {
     /// was cancelled, or whose time is up, has its Swift task cancelled.
     func run(_ attempt: TaskAttempt) async throws -> [UInt8]
 
-    /// Whether this attempt takes a few microseconds at most. It runs on the loop of its node then: another thread would cost
-    /// more than the work. Anything that is slower there holds up the whole node.
-    func isBrief(_ attempt: TaskAttempt) -> Bool
+    /// Whether this task takes a few microseconds at most. It runs on the loop of its node then: another thread would cost
+    /// more than the work. Anything that is slower there holds up the whole node. It runs before its lease is written, so it must not
+    /// be able to end its process.
+    func isBrief(_ spec: TaskSpec) -> Bool
 
     /// What runs the same tasks in processes of their own: an attempt that ends its process ends no node there. Nil: nothing does.
     /// It throws `HandlerError.processEnded` for such an attempt.
@@ -21,7 +22,7 @@ public protocol TaskHandler: Sendable {
 }
 
 extension TaskHandler {
-    public func isBrief(_ attempt: TaskAttempt) -> Bool { false }
+    public func isBrief(_ spec: TaskSpec) -> Bool { false }
     public var outside: (any TaskHandler)? { nil }
 }
 

@@ -28,6 +28,7 @@ final class VirtualScheduler: Scheduler, @unchecked Sendable {
     var microsecondsSince1970: UInt64 { UInt64(1_700_000_000_000_000 + shift + now.nanoseconds / 1000) }
 
     func execute(_ job: @escaping @Sendable () -> Void) { jobs.append(job) }
+    func execute(in _: TurnPhase, _ job: @escaping @Sendable () -> Void) { execute(job) }
 
     func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
         let action = Action(action)

@@ -9,6 +9,8 @@ final class NodeMeters: Sendable {
     /// What happens on the loop.
     struct OfLoop: Sendable {
         var tasks: TaskMeter
+        /// Of the queue: see `LocalQueue+Turns`.
+        var turns: UInt64 = 0
         var takeovers: UInt64 = 0
         var recovered: UInt64 = 0
         var lostLedgers: UInt64 = 0

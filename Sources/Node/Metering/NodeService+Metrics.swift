@@ -204,6 +204,7 @@ extension NodeService {
             .histogram(
                 "apus_loop_delay_seconds", "How late a timer of the node's loop is, once a second.",
                 figures.counted.delays),
+            .counter("apus_turns_total", "How often the node has passed on what it decided.", figures.counted.turns),
             Metric(
                 "apus_build_info", .gauge, "Always 1.",
                 [Metric.Series([.init("version", Release.version)], .number(1))]),

@@ -142,7 +142,7 @@ extension LocalQueue {
             // No answer, or none that makes sense: what arrived is found out when the replica is located anew.
             owner.requestFailed(of: ledger, to: name, epoch: epoch, at: node.now)
         }
-        turn()
+        if case .success(.held) = result { acknowledged() } else { turn() }
     }
 
     /// A ledger's only copy here must not wait for the end of the turn: the next view may give it back.

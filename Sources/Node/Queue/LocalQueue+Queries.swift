@@ -97,10 +97,15 @@ extension LocalQueue {
             wanted <= 1 ? .local : holders.count >= wanted ? .replicated : .degraded
         return ids.map { id in
             AcceptedTask(
-                id: id, status: owner.task(id).map(tellable)?.status ?? .pending, owner: node.name,
+                id: id, status: owner.task(id).map(statusOnReceipt) ?? .pending, owner: node.name,
                 durability: durability,
                 holders: holders, createdAt: id.createdAt)
         }
+    }
+
+    /// A brief task ends with the commit that accepts it. A receipt has no result, so its client is to ask for the end as for any other.
+    private func statusOnReceipt(_ record: TaskRecord) -> TaskStatus {
+        (record.status == .completed ? record.beforeItsEnd : tellable(record)).status
     }
 
     /// Another node was full, or draining: this one accepts, under ids that the other has chosen.

@@ -12,19 +12,19 @@ import DequeModule
 
 /// The tasks that this node owns: carries out what the owner's machine wants, and answers clients and peers about them.
 ///
-/// Events are handled as they come; what follows from them (starts, grants, replication, answers) is done once a turn of
-/// the loop, so that everything that came in one turn shares its messages.
+/// Events are handled as they come; what follows from them is in `LocalQueue+Turns`.
 actor LocalQueue {
     nonisolated let node: NodeContext
     nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     var owner: TaskOwner
     var view: View?
-    private var parking = ParkingLot()
+    var parking = ParkingLot()
     private(set) var isDraining = false
     private(set) var isStopped = false
-    private var isTurnDue = false
-    private let alarm: Alarm<Instant>
+    var isDecisionDue = false
+    var isTellingDue = false
+    let alarm: Alarm<Instant>
     private var upkeep: (any ScheduledAction)?
     /// Nothing was under way when the upkeep was last set, so that it comes later.
     private var isUpkeepSlow = false
@@ -59,7 +59,7 @@ actor LocalQueue {
     var effects: [OwnerEffect] = []
 
     /// How far the ledgers had come when the journal was last asked to say that it holds them.
-    private var marked: [DurabilityMark] = []
+    var marked: [DurabilityMark] = []
 
     /// Who may hold copies, as of a view and a state of the membership.
     struct Candidates {
@@ -70,7 +70,7 @@ actor LocalQueue {
     }
     private var candidates: Candidates?
     var toldLoad: LoadDigest?
-    private let ownTypes: Set<String>
+    let ownTypes: Set<String>
     private var settledClock = SettledClock()
     /// For leases of workers.
     var secrets: SeededGenerator
@@ -110,103 +110,7 @@ actor LocalQueue {
         ends.dismiss()
     }
 
-    // MARK: Turns
-
-    /// Something happened: what follows is done at the end of this turn of the loop.
-    func turn() {
-        guard !isTurnDue, !isStopped else { return }
-        isTurnDue = true
-        node.scheduler.execute { [self] in onLoop { $0.carryOutTurn() } }
-    }
-
-    private func carryOutTurn() {
-        isTurnDue = false
-        guard !isStopped else { return }
-        // The permit may have ended since somebody was last told.
-        lookAtStanding()
-        acceptMore()
-        if owner.isPassing { owner.pass(at: node.now) }
-        askParents()
-        advanceWorkflows()
-        if owner.owesCallbacks { owner.callBack(at: node.now) }
-        owner.slotsFree(node.colleagues.workers.onLoop { $0.freeSlots })
-        claimCredits(for: owner.freeSlots + parking.wanted + desks.wanted)
-        owner.startReady(at: node.now, timestamp: node.timestamp, into: &effects)
-        serveThieves()
-        callWorkers()
-        // The disk and the backups work at the same time.
-        writeDown()
-        owner.flush(isLinked: { node.isLinked($0) }, into: &effects)
-        owner.collect(into: &effects)
-        // Commits without backups, and what they led to, are seen at once.
-        while !effects.isEmpty {
-            let batch = effects
-            effects = []
-            carryOut(batch)
-            writeDown()
-            owner.flush(isLinked: { node.isLinked($0) }, copies: false, into: &effects)
-            owner.collect(into: &effects)
-        }
-        setAlarm()
-        // What has ended may have been waited for here.
-        if owner.hasQuestions(at: node.now) || owner.hasStirredWorkflows || owner.owesCallbacks || !batches.isEmpty
-            || owner.isPassing || owner.hasMoreToCopy
-        {
-            turn()
-        }
-        node.colleagues.workers.onLoop { $0.turn() }
-        if isUpkeepSlow, !isAtRest { setUpkeep() }
-    }
-
-    /// Hands what is new to the journal. Before anybody else may write about the same ledgers.
-    func writeDown() {
-        let records = takeUnwritten()
-        if !records.isEmpty { node.ledgers.write(records) }
-        let marks = owner.awaitingDurability
-        guard !marks.isEmpty, marks != marked else { return }
-        marked = marks
-        node.ledgers.whenDurable { [self] in
-            onLoop {
-                $0.owner.madeDurable(marks)
-                $0.turn()
-            }
-        }
-    }
-
-    private func serveThieves() {
-        var unserved: [ParkingLot.Request] = []
-        while let (request, limit) = parking.next(ready: owner.readyCount, at: node.now) {
-            // Only a member's lease is revoked when it dies. A thief that is about to be one waits; it asked only once.
-            guard let member = view?.member(request.thief) else {
-                parking.remove(request.thief)
-                unserved.append(request)
-                continue
-            }
-            // One that has not said what it serves is of a version that tells nobody: it has what all have.
-            let types = node.taskTypes(of: request.thief) ?? ownTypes
-            let count = owner.grant(
-                to: request.thief, slots: Int(member.profile.slots), limit: limit,
-                minimumPriority: Priority(Int(request.minimumPriority)) ?? .low, bytes: Limits.grantBytes, at: node.now,
-                timestamp: node.timestamp, serves: types.contains)
-            parking.served(count, left: owner.readyCount)
-            if count == 0 {
-                // What is ready is not for this thief; its request waits for what comes.
-                parking.remove(request.thief)
-                unserved.append(request)
-            }
-        }
-        for request in unserved { parking.putBack(request) }
-    }
-
-    private func setAlarm() {
-        guard let due = owner.nextAlarm else { return }
-        alarm.set(for: due, after: due - node.now) { [self] in
-            onLoop {
-                $0.owner.wake(at: $0.node.now, timestamp: $0.node.timestamp)
-                $0.turn()
-            }
-        }
-    }
+    // MARK: Upkeep
 
     /// What is done whether or not anything happens.
     private func lookAfter() {
@@ -233,6 +137,9 @@ actor LocalQueue {
         turn()
         setUpkeep()
     }
+
+    /// Something may be under way now.
+    func hastenUpkeep() { if isUpkeepSlow, !isAtRest { setUpkeep() } }
 
     private func setUpkeep() {
         upkeep?.cancel()
@@ -325,7 +232,7 @@ actor LocalQueue {
         turn()
     }
 
-    private func lookAtStanding() {
+    func lookAtStanding() {
         let wasPaused = owner.isPaused
         defer { if wasPaused, !owner.isPaused { owner.renewWorkers(at: node.now) } }
         owner.isPaused =
@@ -394,7 +301,7 @@ actor LocalQueue {
 
     func reported(_ reports: [AttemptReport], by executor: NodeID) {
         // What comes again could not be committed in a second.
-        let noted = reports.map(\.attempt).filter(owner.isEndUncommitted)
+        let noted = reports.map(\.attempt).filter { owner.isEndUncommitted($0) }
         if !noted.isEmpty { node.tell(.noted, noted, to: executor) }
         for report in reports {
             owner.take(report, from: executor, at: node.now, timestamp: node.timestamp, into: &effects)
@@ -428,7 +335,8 @@ actor LocalQueue {
 
     func archived(_ outcomes: [(id: TaskID, token: Token)]) {
         for outcome in outcomes { owner.archived(outcome.id, under: outcome.token) }
-        turn()
+        // What a ledger forgets by that is written with the next entries, or by the upkeep.
+        if hasMoreToDecide { turn() } else { hastenUpkeep() }
     }
 
     func rewriteOutcomes() {

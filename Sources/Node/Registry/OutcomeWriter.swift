@@ -15,6 +15,7 @@ final class OutcomeWriter: @unchecked Sendable {
     private let node: NodeContext
     var cluster: ClusterID?
     private var isStopped = false
+    private var isGathering = false
     private var waiting: OutcomeQueue
     private(set) var underWay = 0
     /// Workflows whose steps are not known yet: tried again at the next look.
@@ -46,7 +47,18 @@ final class OutcomeWriter: @unchecked Sendable {
         if PlantedBug.isActive(.resultNeverArchived) { return }
         #endif
         waiting.append(record.id) { id in node.colleagues.queue.onLoop { $0.owner.task(id) != nil } }
-        write()
+        writeSoon()
+    }
+
+    /// Nobody waits for the registry, so the outcomes of a moment travel together: each write wakes it, and then this node.
+    private func writeSoon() {
+        guard waiting.count < Limits.gatheredOutcomes else { return write() }
+        guard !waiting.isEmpty, !isGathering else { return }
+        isGathering = true
+        _ = node.scheduler.schedule(after: Limits.gatheringTime) { [self] in
+            isGathering = false
+            write()
+        }
     }
 
     func write() {
@@ -140,7 +152,7 @@ final class OutcomeWriter: @unchecked Sendable {
                 break
             }
         }
-        write()
+        writeSoon()
     }
 
     private func tellWritten() {
@@ -180,6 +192,9 @@ final class OutcomeWriter: @unchecked Sendable {
 }
 
 extension Limits {
+    /// Outcomes that are written together, and how long the first of them waits for the others.
+    static let gatheredOutcomes = 64
+    static let gatheringTime = Duration.milliseconds(5)
     /// Results on their way to the registry at a time.
     static let registryWrites = 256
 }

@@ -39,6 +39,9 @@ package struct HandlerScript: Hashable, Sendable {
 
     var result: [UInt8] { [UInt8](repeating: UInt8(ascii: "1"), count: max(1, Int(resultBytes))) }
 
+    /// The shortest ones take no time at a node, and run on its loop.
+    var isBrief: Bool { milliseconds <= 2 && outcome != .hangs && children == 0 }
+
     /// In the middle of its time it leaves something for the next attempt.
     var savesCheckpoint: Bool { milliseconds >= 50 && milliseconds % 4 == 1 }
 

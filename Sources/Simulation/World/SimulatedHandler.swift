@@ -1,5 +1,6 @@
 import ApusPrimitives
 package import ApusTaskExecution
+package import ApusTaskLedger
 
 /// The handler of simulated nodes, for two types of tasks: does what the payload says (`HandlerScript`), on the virtual clock, and writes
 /// down that it did.
@@ -25,6 +26,8 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         self.start = start
     }
 
+    package func isBrief(_ spec: TaskSpec) -> Bool { HandlerScript(spec.payload)?.isBrief ?? false }
+
     package func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
         let run = observations.began(
@@ -48,7 +51,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
                     observations.saved(run)
                 }
                 try await process.sleep(for: length / 2, isCancellable: isCancellable)
-            } else {
+            } else if !script.isBrief {
                 try await process.sleep(for: length, isCancellable: isCancellable)
             }
         } catch let error as HandlerError {

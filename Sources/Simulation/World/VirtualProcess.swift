@@ -52,6 +52,9 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     private(set) var life = Life.alive
     private var jobs: [Job] = []
     private var head = 0
+    private var turnEnd = TurnEnd()
+    /// Since when jobs wait there, by the true time.
+    private var turnEndSince = Instant.zero
     /// The task that runs, and where it wants to go on.
     private var running: UInt = 0
     private var hop: (job: UnownedJob, place: Place)?
@@ -107,6 +110,12 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     var microsecondsSince1970: UInt64 { clock.microsecondsSince1970 }
 
     func execute(_ job: @escaping @Sendable () -> Void) { enqueue(.action(job)) }
+
+    func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void) {
+        guard isAlive, isCurrent else { return execute(job) }
+        if turnEnd.nextPhase == nil { turnEndSince = timeline.now }
+        turnEnd.add(job, to: phase)
+    }
 
     /// As `execute`, for what stays on the world's thread.
     func perform(_ job: @escaping () -> Void) { enqueue(.action(job)) }
@@ -284,8 +293,20 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.enter(self, isOnLoop: true) { pauseObserver.report(length) }
     }
 
+    /// What is due of the turn's end becomes a job.
+    private func endTurn() {
+        guard let next = turnEnd.nextPhase else { return }
+        let isOverdue = timeline.now - turnEndSince >= TurnEnd.patience
+        guard isOverdue || head == jobs.count else { return }
+        if isOverdue { turnEndSince = timeline.now }
+        for phase in isOverdue ? TurnPhase.allCases : [next] {
+            jobs.append(.action { [self] in for job in turnEnd.take(phase) { job() } })
+        }
+    }
+
     private func turn() {
         lastTurn = clock.now
+        endTurn()
         guard head < jobs.count else { return }
         let first = head
         timeline.enter(self, isOnLoop: true) {
@@ -294,6 +315,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
                 head += 1
                 timed { run(job) }
                 if isYielding { break }
+                endTurn()
                 precondition(head - first < Self.spinLimit, "Node \(index) spins: its jobs beget jobs without end.")
                 if head < jobs.count, timeline.drawsYield() {
                     yield(for: Int64(1000 + timeline.random.next() % 30_000))
@@ -384,6 +406,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
             default: break
             }
         }
+        for job in turnEnd.takeAll() { jobs.append(.action(job)) }
         for key in sleepers.keys.sorted() { sleepers[key]?.wake(false) }
     }
 

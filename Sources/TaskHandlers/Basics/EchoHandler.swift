@@ -1,4 +1,5 @@
 import ApusTaskExecution
+import ApusTaskLedger
 
 /// `echo`: the payload is the result, byte for byte. A payload with `count_file` is recorded (`RunRecord`).
 struct EchoHandler: TaskHandler {
@@ -9,5 +10,5 @@ struct EchoHandler: TaskHandler {
         return attempt.payload
     }
 
-    func isBrief(_ attempt: TaskAttempt) -> Bool { attempt.payload.count <= HandlerLimits.briefBytes }
+    func isBrief(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.briefBytes }
 }

@@ -1,4 +1,5 @@
 import ApusTaskExecution
+import ApusTaskLedger
 
 /// `noop`: does nothing, whatever the payload; the result is null. A payload with `count_file` is recorded
 /// (`RunRecord`).
@@ -10,5 +11,5 @@ struct NoopHandler: TaskHandler {
         return JSONValue.null.bytes
     }
 
-    func isBrief(_ attempt: TaskAttempt) -> Bool { attempt.payload.count <= HandlerLimits.briefBytes }
+    func isBrief(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.briefBytes }
 }

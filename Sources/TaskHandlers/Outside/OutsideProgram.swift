@@ -18,7 +18,6 @@ struct IsolableHandler: TaskHandler {
     var taskType: String { inner.taskType }
     var outside: (any TaskHandler)? { OutsideHandler(taskType: taskType, program: program) }
 
-    func isBrief(_ attempt: TaskAttempt) -> Bool { inner.isBrief(attempt) }
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] { try await inner.run(attempt) }
 }
 

@@ -145,7 +145,14 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return actions.map(\.action)
     }
 
-    private mutating func advance() {
+    /// Whether there is something to write, to send, or to commit. Most answers of disks and backups change nothing of that.
+    var hasSomethingToTell: Bool {
+        written < copy.last.sequence || held > committed || actions.first.map { $0.sequence <= committed } == true
+            || followers.contains { if case .streaming(copy.last) = $0.progress { false } else { true } }
+    }
+
+    /// Up to where all have the entries that have to.
+    private var held: UInt64 {
         #if PLANTED_BUGS
         let durable = PlantedBug.isActive(.ackBeforeOwnDisk) ? copy.last.sequence : durable
         #endif
@@ -157,6 +164,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             ? Array(listed.filter(isRequired).sorted { $0.acknowledged > $1.acknowledged }.prefix(1)) : listed
         #endif
         for follower in followers where isRequired(follower) { held = min(held, follower.acknowledged) }
+        return held
+    }
+
+    private mutating func advance() {
+        let held = held
         guard held > committed else { return }
         let firstOwn = max(committed, inherited)
         if held > firstOwn {

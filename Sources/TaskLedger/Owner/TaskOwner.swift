@@ -463,6 +463,11 @@ public struct TaskOwner: Sendable {
         }
     }
 
+    /// Whether `takeUnwritten`, `flush` or `collect` may give something.
+    public var hasSomethingToTell: Bool {
+        !released.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasSomethingToTell }
+    }
+
     /// Whether another `flush` would send more of a whole copy.
     public var hasMoreToCopy: Bool { ledgers.contains(where: \.primary.hasMoreToCopy) }
 
