@@ -11,6 +11,8 @@
 #include <sys/types.h>
 #include <uv.h>
 
+#include "ring.h"
+
 /* What Swift cannot call: variadic functions and the macros of control messages. */
 
 /* Names the calling thread; the system keeps 15 bytes. */

@@ -4,14 +4,14 @@ import Glibc
 
 /// A volume on a real folder, which has to exist.
 ///
-/// Asynchronous operations run on libuv's pool, one call of `perform` after the other. Files that are appended to, cut
+/// Asynchronous operations run on libuv's pool, or by a `WriteRing`, one call of `perform` after the other. Files that are appended to, cut
 /// or synced are kept open, a few at a time. `replace` does not wait for `perform`, since they concern different files.
 ///
 /// On file systems that cannot reserve room (EOPNOTSUPP) `create` goes on without: then an append may fail for lack of
 /// it.
 ///
 /// `@unchecked`: `waiting` and `isBusy` are only touched on the loop; `files` only before the loop runs, and then by
-/// one piece of work on the pool at a time, which libuv hands from thread to thread.
+/// one piece of work at a time, which libuv hands from thread to thread.
 public final class DiskVolume: Volume, @unchecked Sendable {
     public let folder: String
 
@@ -22,6 +22,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     private let files: FolderFiles
     private var waiting: [(operations: [FileOperation], completion: Completion)] = []
     private var isBusy = false
+    private lazy var ring = loop.flatMap(files.calls.ring)
 
     /// - Parameters:
     ///   - folder: where the files are.
@@ -103,6 +104,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     private func start(_ operations: [FileOperation], _ completion: @escaping Completion) {
         guard let loop else { preconditionFailure("This volume was made without a loop.") }
         isBusy = true
+        if startByRing(operations, completion) { return }
         // How far the work came is part of its result: `offload` fails by itself only if it never began.
         loop.offload { [files] () -> Result<FileFailure?, SystemError> in
             for (index, operation) in operations.enumerated() {
@@ -112,16 +114,29 @@ public final class DiskVolume: Volume, @unchecked Sendable {
             }
             return .success(nil)
         } completion: { [self] result in
-            isBusy = false
-            if !waiting.isEmpty {
-                let next = waiting.removeFirst()
-                start(next.operations, next.completion)
-            }
             switch result {
-            case .success(nil): completion(.success(()))
-            case .success(let failure?): completion(.failure(failure))
-            case .failure(let error): completion(.failure(FileFailure(index: 0, error: error)))
+            case .success(let failure): finish(failure, completion)
+            case .failure(let error): finish(FileFailure(index: 0, error: error), completion)
             }
         }
+    }
+
+    /// An append to the padded file and its sync are one write of the ring.
+    private func startByRing(_ operations: [FileOperation], _ completion: @escaping Completion) -> Bool {
+        guard let file = files.padded, operations.count == 2, case .append(file.name, let bytes) = operations[0],
+            case .sync(file.name) = operations[1], let ring
+        else { return false }
+        return file.append(bytes, by: ring) { [self] error in
+            finish(error.map { FileFailure(index: 0, error: $0) }, completion)
+        }
+    }
+
+    private func finish(_ failure: FileFailure?, _ completion: Completion) {
+        isBusy = false
+        if !waiting.isEmpty {
+            let next = waiting.removeFirst()
+            start(next.operations, next.completion)
+        }
+        completion(failure.map { .failure($0) } ?? .success(()))
     }
 }

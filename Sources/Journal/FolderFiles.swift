@@ -5,6 +5,8 @@ import Glibc
 /// The calls of the system that tests let fail: each as in its manual, -1 and `errno` for an error.
 struct SystemCalls: Sendable {
     var write: @Sendable (Int32, UnsafeRawPointer?, Int) -> Int = { Glibc.write($0, $1, $2) }
+    var writeAt: @Sendable (Int32, UnsafeRawPointer?, Int, Int) -> Int = { pwrite($0, $1, $2, $3) }
+    var ring: @Sendable (EventLoop) -> WriteRing? = { WriteRing(on: $0) }
     var sync: @Sendable (Int32) -> Int32 = { fdatasync($0) }
     var reserve: @Sendable (Int, Int32) -> Int32 = { DurableFile.reserve($0, for: $1) }
     /// Bytes that the file system of an open file has left for this process; nil if it does not say.
@@ -24,9 +26,10 @@ struct SystemCalls: Sendable {
 /// `@unchecked`: not thread-safe; `DiskVolume` uses it from one thread after the other.
 final class FolderFiles: @unchecked Sendable {
     private let folder: String
-    private let calls: SystemCalls
+    let calls: SystemCalls
     /// The most recently used last.
     private var open: [(name: String, descriptor: Int32)] = []
+    private(set) var padded: PaddedFile?
 
     init(_ folder: String, calls: SystemCalls) {
         self.folder = folder
@@ -128,7 +131,10 @@ final class FolderFiles: @unchecked Sendable {
         switch operation {
         case .create(let name, let room): try create(name, reserving: room)
         case .append(let name, let bytes): try append(bytes, to: name)
+        case .pad(let name, let limit):
+            if padded == nil { padded = PaddedFile(name, at: path(name), upTo: limit, calls: calls) }
         case .truncate(let name, let length):
+            if padded?.name == name { padded = nil }
             let descriptor = try descriptor(of: name)
             try call("truncate \(path(name))") { ftruncate(descriptor, off_t(length)) }
         case .rewrite(let name, let offset): try rewrite(name, from: offset)
@@ -190,6 +196,7 @@ final class FolderFiles: @unchecked Sendable {
     }
 
     private func append(_ bytes: [UInt8], to name: String) throws(SystemError) {
+        if let padded, padded.name == name { return try padded.append(bytes) }
         let descriptor = try descriptor(of: name)
         var position = 0
         while position < bytes.count {
@@ -278,6 +285,7 @@ final class FolderFiles: @unchecked Sendable {
     }
 
     private func forget(_ name: String) {
+        if padded?.name == name { padded = nil }
         guard let index = open.firstIndex(where: { $0.name == name }) else { return }
         close(open.remove(at: index).descriptor)
     }

@@ -8,6 +8,7 @@ extension Journal {
         switch step {
         case .cut:
             disk.needsCut = false
+            disk.isPadded = false
             disk.isReserved = false
             noteSync(took)
             // A prepared segment has room of its own. Otherwise there will be some, or not.

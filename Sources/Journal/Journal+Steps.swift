@@ -51,6 +51,10 @@ extension Journal {
             if needsNextSegment(group) {
                 guard disk.prepared != nil else { return nil }
                 if disk.isUnsynced { return .sync }
+                #if PLANTED_BUGS
+                if PlantedBug.isActive(.paddingLeft) { disk.isPadded = false }
+                #endif
+                if disk.isPadded { return .cut }
                 disk.rotate()
             }
             return .write(syncing: isSynced(group))
@@ -120,7 +124,13 @@ extension Journal {
             #if PLANTED_BUGS
             let isSynced = isSynced && !PlantedBug.isActive(.noSync)
             #endif
-            return [.append(disk.presentName, queue[0].bytes)] + (isSynced ? [.sync(disk.presentName)] : [])
+            let name = disk.presentName
+            guard isSynced else { return [.append(name, queue[0].bytes)] }
+            let operations: [FileOperation] = [.append(name, queue[0].bytes), .sync(name)]
+            // Zeros may be what there is no room for.
+            guard settings.sync == .always, !disk.isPadded, !isFull else { return operations }
+            disk.isPadded = true
+            return operations + [.pad(name, upTo: settings.segmentBytes)]
         case .sync: return [.sync(disk.presentName)]
         }
     }
@@ -136,7 +146,7 @@ extension Journal {
                 enqueue(PendingGroup(.note, begunAt: scheduler.now))
                 return flush()
             }
-            end()
+            if disk.isPadded, !waits.contains(.write) { perform(.cut) } else { end() }
         } else if isNameless, quietTimer == nil {
             quietTimer = scheduler.schedule(after: Self.quietTime) { [self] in
                 quietTimer = nil

@@ -12,10 +12,13 @@ public import ApusPrimitives
 /// 1. *cut* what was written of a group that did not fit;
 /// 2. *remove* one superseded segment (between groups, not before each);
 /// 3. *prepare* the next segment: create it with its room reserved, write its header, sync it and the folder;
-/// 4. *rotate*, if the group that is next needs a new segment: sync the present one, go on in the prepared one;
+/// 4. *rotate*, if the group that is next needs a new segment: cut the present one's zeros, sync it, go on in the prepared one;
 /// 5. write the next *group*;
 /// 6. *sync*, if the policy's interval is over;
 /// 7. *close*, if asked to.
+///
+/// **Padding.** With the policy `always` the present segment has zeros behind its end (`FileOperation.pad`). No other segment has any,
+/// and none of a closed journal. So every version opens what a kill leaves: those that know no padding cut it as a torn tail.
 ///
 /// **Errors.** ENOSPC and EDQUOT: see below. Any other error of any step stops the journal for ever: after a failed
 /// sync nobody knows what the disk holds, and a second one may succeed without having written it (Rebello et al., "Can

@@ -31,6 +31,8 @@ import ApusPrimitives
 struct JournalCheck {
     var refusal: JournalRefusal?
     var cut: JournalCut?
+    /// The cut, unless it is only of padding, which every kill leaves.
+    var tornTail: JournalCut? { last?.isPadded == true ? nil : cut }
     /// The last that is intact and complete.
     var snapshot: Snapshot?
     /// Those that count, ascending: not superseded.

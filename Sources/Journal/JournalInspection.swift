@@ -55,12 +55,17 @@ public struct JournalInspection: Hashable, Sendable {
         owner = check.owner
         snapshot = check.snapshot.map { Snapshot(number: $0.number, begin: $0.begin, end: $0.end) }
         lastNamed = check.lastNamed
-        tornTail = check.cut
+        tornTail = check.tornTail
         refusal = check.refusal
         let firstEmpty = check.empty.first?.number ?? .max
         segments =
             check.superseded.map { Segment($0, .superseded) }
-            + check.segments.map { Segment($0, $0.number >= firstEmpty ? .prepared : .inUse) }
+            + check.segments.map { scan in
+                var scan = scan
+                // In a journal that is refused, zeros may stand where groups were.
+                if scan.isPadded, check.refusal == nil { (scan.bytes, scan.flaw) = (scan.end, nil) }
+                return Segment(scan, scan.number >= firstEmpty ? .prepared : .inUse)
+            }
     }
 }
 

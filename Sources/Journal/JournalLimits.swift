@@ -20,6 +20,8 @@ extension Limits {
     static let volumeCalls = 4096
     /// Bytes that are left to others when a file's room is reserved, or a sixteenth of that if it is less.
     static let volumeMargin = 4 << 20
+    /// Zeros that are written at a time behind the end of a segment. The group that brings them waits for them.
+    static let paddingBytes = 256 << 10
     /// Files of a volume that are kept open.
     static let volumeDescriptors = 4
 }

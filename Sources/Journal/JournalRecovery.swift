@@ -220,7 +220,7 @@ extension Journal {
             $0.number == content.last?.number && $0.format != Format.current
         }
         return RecoveredJournal(
-            identity: identity, cut: check.cut, records: records, segments: segments, last: content.last,
+            identity: identity, cut: check.tornTail, records: records, segments: segments, last: content.last,
             prepared: prepared, isLastOutdated: isLastOutdated,
             snapshot: (check.superseded + check.segments).flatMap(\.marks).map(\.number).max() ?? 0,
             snapshotBytes: check.snapshot.map { bytes($0.begin, $0.end) } ?? 0,

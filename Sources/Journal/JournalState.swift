@@ -21,6 +21,8 @@ struct DiskState {
     var isExhausted = false
     /// Bytes of a group that failed may follow the present one's end.
     var needsCut = false
+    /// Zeros may follow it.
+    var isPadded = false
     /// Whether the present one has groups that are not synced.
     var isUnsynced = false
 

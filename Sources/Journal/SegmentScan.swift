@@ -19,6 +19,8 @@ struct SegmentScan {
     var end = 0
     /// Why there is no intact group at `end`; nil if the file ends there.
     var flaw: GroupCodec.Flaw?
+    /// All from `end` on is zeros.
+    var isPadded = false
     /// The first intact group after `end`.
     var intactAfterFlaw: Int?
     /// For each segment that intact headers of groups name, those after the flaw included, the greatest offset that
@@ -54,7 +56,9 @@ struct SegmentScan {
                 end = SegmentHeader.bytes
                 readGroups(file, place, checkingRecords)
             }
-            if end < bytes { lookBehindFlaw(file, place) }
+            guard end < bytes else { return }
+            isPadded = end > SegmentHeader.bytes && file[end...].allSatisfy { $0 == 0 }
+            lookBehindFlaw(file, place)
         }
     }
 

@@ -47,6 +47,9 @@ public enum FileOperation: Hashable, Sendable {
     case create(String, reserving: Int)
     /// At the end of the file.
     case append(String, [UInt8])
+    /// From now on the file may have zeros behind its end, up to about that length: syncs of appends are cheaper then. Who reads the file
+    /// sees them, until it is cut. One file at a time, and each append to it comes with its sync.
+    case pad(String, upTo: Int)
     /// Cuts the file.
     case truncate(String, to: Int)
     /// Writes what the file holds from there on once more, in its place. What a process has written and could not sync,

@@ -209,6 +209,8 @@ package enum PlantedBug: String, CaseIterable, Sendable {
 
     /// A group counts as durable when it is written, though it is not synced.
     case noSync = "no-sync"
+    /// A segment keeps its zeros when the next one begins.
+    case paddingLeft = "padding-left"
     /// A write that failed counts as done.
     case writeErrorIgnored = "write-error-ignored"
     /// The checksum of what is read is not looked at.

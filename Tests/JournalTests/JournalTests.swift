@@ -47,6 +47,7 @@ final class Bench: @unchecked Sendable {
             switch operation {
             case .create: "C"
             case .append: "A"
+            case .pad: ""
             case .truncate: "T"
             case .rewrite: "W"
             case .sync: "S"

@@ -156,6 +156,8 @@ final class MemoryVolume: Volume, @unchecked Sendable {
                 throw SystemError(operation: "append to \(name)", code: ENOSPC)
             }
             file.content += bytes
+        // As on a file system that gains nothing by it. `PaddingTests` has the real one, and the simulator draws its faults.
+        case .pad: break
         case .truncate(let name, let length):
             let file = try file(name)
             guard length <= file.content.count else { throw SystemError(operation: "\(operation)", code: EINVAL) }

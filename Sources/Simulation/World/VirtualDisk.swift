@@ -35,6 +35,8 @@ package final class VirtualDisk: @unchecked Sendable {
         var changes: [Change] = []
         /// A sync has failed: the kernel takes the pages for clean, and no later sync writes them.
         var isPoisoned = false
+        /// Who reads it finds zeros behind its bytes.
+        var isPadded = false
 
         /// How many bytes at its beginning no loss of power can take.
         var durableBytes: Int {
@@ -50,6 +52,8 @@ package final class VirtualDisk: @unchecked Sendable {
             return least
         }
     }
+
+    private static let padding = [UInt8](repeating: 0, count: 100)
 
     /// May be changed at any time.
     package var settings: DiskSettings
@@ -225,7 +229,7 @@ package final class VirtualDisk: @unchecked Sendable {
         let base: Duration =
             switch operation {
             case .sync, .syncFolder: settings.syncLatency
-            case .create, .append, .truncate, .rewrite, .rename, .remove: settings.syncLatency / 10
+            case .create, .append, .truncate, .pad, .rewrite, .rename, .remove: settings.syncLatency / 10
             }
         return base + random.exponential(settings.jitter)
     }
@@ -254,8 +258,16 @@ package final class VirtualDisk: @unchecked Sendable {
             let allowed = left >= bytes.count ? left : room + left
             append(bytes.prefix(allowed), to: number)
             if allowed < bytes.count { throw full("write \(name)") }
+        case .pad(let name, _):
+            let number = try number(of: name, "pad")
+            contents[number]?.isPadded = true
         case .truncate(let name, let length):
             let number = try number(of: name, "truncate")
+            if contents[number]?.isPadded == true {
+                // They are cut like anything else, so a loss of power may bring them back.
+                contents[number]?.isPadded = false
+                contents[number]?.changes.append(.truncate(tail: Self.padding))
+            }
             guard let count = contents[number]?.bytes.count, length < count else { return }
             let tail = contents[number]?.bytes.suffix(count - length) ?? []
             contents[number]?.changes.append(.truncate(tail: Array(tail)))
@@ -313,7 +325,7 @@ package final class VirtualDisk: @unchecked Sendable {
             }
         case .sync(let name):
             if settings.failedSyncsPoison, let number = names[name] { contents[number]?.isPoisoned = true }
-        case .create, .truncate, .rewrite, .rename, .remove, .syncFolder: break
+        case .create, .truncate, .pad, .rewrite, .rename, .remove, .syncFolder: break
         }
         throw SystemError(operation: operation.brief, code: code)
     }
@@ -327,7 +339,7 @@ package final class VirtualDisk: @unchecked Sendable {
             let room = max((contents[number]?.reserved ?? 0) - (contents[number]?.bytes.count ?? 0), 0)
             let allowed = min(room + max(settings.capacity - usedBytes, 0), bytes.count)
             append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), to: number)
-        case .create, .truncate, .rewrite, .sync, .rename, .remove, .syncFolder:
+        case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncFolder:
             if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: the process that would hear of it is dead.
         }
     }
@@ -354,7 +366,9 @@ package final class VirtualDisk: @unchecked Sendable {
         names.sorted { $0.key < $1.key }.map { ($0.key, contents[$0.value]?.bytes.count ?? 0) }
     }
 
-    package func contents(_ name: String) -> [UInt8]? { names[name].flatMap { contents[$0]?.bytes } }
+    package func contents(_ name: String) -> [UInt8]? {
+        names[name].flatMap { contents[$0] }.map { $0.isPadded ? $0.bytes + Self.padding : $0.bytes }
+    }
 
     /// What of a file no loss of power can take.
     package func durableBytes(of name: String) -> Int { names[name].flatMap { contents[$0]?.durableBytes } ?? 0 }
@@ -369,6 +383,7 @@ extension FileOperation {
         switch self {
         case .create(let name, _): "create \(name)"
         case .append(let name, _): "write \(name)"
+        case .pad(let name, _): "pad \(name)"
         case .truncate(let name, _): "truncate \(name)"
         case .rewrite(let name, _): "write \(name) again"
         case .sync(let name): "sync \(name)"

@@ -1,0 +1,72 @@
+/* The least of io_uring(7): one write at a time. liburing would be one more package to build and to run with, for three calls. */
+
+#include <errno.h>
+#include <fcntl.h>
+#include <linux/fs.h>
+#include <linux/io_uring.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+/* glibc names it for _GNU_SOURCE only. */
+static const int apus_direct = __O_DIRECT;
+
+/* IORING_SETUP_COOP_TASKRUN of Linux 5.19, which older headers lack: the end of a write interrupts no work. */
+#define APUS_RING_FLAGS (1U << 8)
+
+struct apus_ring {
+    int descriptor;
+    char *queues;
+    size_t bytes;
+    struct io_uring_sqe *request;
+    struct io_uring_params layout;
+};
+
+static inline unsigned *apus_ring_word(const struct apus_ring *ring, unsigned offset) {
+    return (unsigned *)(ring->queues + offset);
+}
+
+static inline void apus_ring_close(struct apus_ring *ring) {
+    if (ring->queues != MAP_FAILED) munmap(ring->queues, ring->bytes);
+    if (ring->request != MAP_FAILED) munmap(ring->request, sizeof *ring->request);
+    close(ring->descriptor);
+}
+
+/* False: the kernel is too old, or this process may not have one. */
+static inline bool apus_ring_open(struct apus_ring *ring) {
+    ring->layout = (struct io_uring_params){.flags = APUS_RING_FLAGS};
+    ring->descriptor = (int)syscall(SYS_io_uring_setup, 1, &ring->layout);
+    if (ring->descriptor < 0) return false;
+    /* Both queues share one mapping, and the list of requests is its end. That list names request 0 from the start. */
+    ring->bytes = ring->layout.sq_off.array + sizeof(unsigned);
+    int access = PROT_READ | PROT_WRITE;
+    ring->queues = mmap(NULL, ring->bytes, access, MAP_SHARED, ring->descriptor, IORING_OFF_SQ_RING);
+    ring->request = mmap(NULL, sizeof *ring->request, access, MAP_SHARED, ring->descriptor, IORING_OFF_SQES);
+    if (ring->queues != MAP_FAILED && ring->request != MAP_FAILED) return true;
+    apus_ring_close(ring);
+    return false;
+}
+
+/* Begins a write that is durable when it ends. False: the kernel has not taken it, and never will. */
+static inline bool apus_ring_write(struct apus_ring *ring, int file, const void *bytes, unsigned count, uint64_t offset) {
+    *ring->request = (struct io_uring_sqe){
+        .opcode = IORING_OP_WRITE, .fd = file, .addr = (uintptr_t)bytes, .len = count, .off = offset, .rw_flags = RWF_DSYNC};
+    unsigned *tail = apus_ring_word(ring, ring->layout.sq_off.tail);
+    __atomic_add_fetch(tail, 1, __ATOMIC_RELEASE);
+    if (syscall(SYS_io_uring_enter, ring->descriptor, 1, 0, 0, NULL, 0) == 1) return true;
+    __atomic_sub_fetch(tail, 1, __ATOMIC_RELEASE);
+    return false;
+}
+
+/* Whether the write has ended. `result` is its count of bytes then, or an errno below zero. */
+static inline bool apus_ring_take(struct apus_ring *ring, int *result) {
+    const struct io_cqring_offsets *places = &ring->layout.cq_off;
+    unsigned *head = apus_ring_word(ring, places->head);
+    if (*head == __atomic_load_n(apus_ring_word(ring, places->tail), __ATOMIC_ACQUIRE)) return false;
+    const struct io_uring_cqe *ends = (const struct io_uring_cqe *)(ring->queues + places->cqes);
+    *result = ends[*head & *apus_ring_word(ring, places->ring_mask)].res;
+    __atomic_add_fetch(head, 1, __ATOMIC_RELEASE);
+    return true;
+}

@@ -1,0 +1,106 @@
+import ApusEventLoop
+import ApusPrimitives
+import Glibc
+
+/// The end of a file that has zeros behind it, written past the page cache. See `FileOperation.pad`.
+///
+/// An append within the zeros changes neither the file's length nor its extents, so its sync waits for no journal of the file system.
+/// The append that passes their end brings `Limits.paddingBytes` of new ones along: nothing is filled beforehand.
+///
+/// Writes are whole blocks. The last one is written again with each append, as the page cache would do it.
+///
+/// `@unchecked`: not thread-safe; `DiskVolume` uses it from one thread after the other.
+final class PaddedFile: @unchecked Sendable {
+    private static let block = 4096
+    /// ext4, XFS, and what containers have above one of them. Others write each block to a new place, or to another machine.
+    private static let fileSystems: [UInt64?] = [0xEF53, 0x5846_5342, 0x794C_7630]
+
+    let name: String
+    private let path: String
+    private let calls: SystemCalls
+    private let descriptor: Int32
+    /// Zeros go no further: the room beyond is not reserved.
+    private let limit: Int
+    /// Of what was appended.
+    private var end = 0
+    /// Of the zeros.
+    private var length = 0
+    /// Begins with what the last block holds.
+    private let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Limits.paddingBytes, alignment: block)
+
+    /// Nil: the file system would gain nothing, or refuses. Blocks.
+    init?(_ name: String, at path: String, upTo limit: Int, calls: SystemCalls) {
+        (self.name, self.path, self.limit, self.calls) = (name, path, limit, calls)
+        descriptor = open(path, O_RDWR | O_CLOEXEC | WriteRing.directFlag)
+        guard descriptor >= 0, Self.fileSystems.contains(NetworkFileSystem.number(of: path)) else { return nil }
+        end = lseek(descriptor, 0, SEEK_END)
+        length = end
+        // The read fails, too, where the disk's blocks are larger than ours.
+        guard end > 0,
+            pread(descriptor, buffer.baseAddress, Self.block, (end - 1) / Self.block * Self.block) >= max(1, kept)
+        else { return nil }
+    }
+
+    deinit {
+        if descriptor >= 0 { close(descriptor) }
+        buffer.deallocate()
+    }
+
+    /// Bytes of the last block.
+    private var kept: Int { end % Self.block }
+    private var lastBlock: Int { end - kept }
+
+    /// Blocks. It is durable after a sync of the file.
+    func append(_ bytes: [UInt8]) throws(SystemError) {
+        // Zeros ahead of large appends would only double what is written.
+        let pads = !fits(bytes) && bytes.count <= Limits.paddingBytes / 8
+        var rest = bytes[...]
+        while !rest.isEmpty {
+            let part = rest.prefix(buffer.count - kept)
+            let blocks = stage(part, atLeast: pads ? min(buffer.count, limit - lastBlock) : 0)
+            var written = 0
+            while written < blocks.count {
+                let count = calls.writeAt(
+                    descriptor, blocks.baseAddress?.advanced(by: written), blocks.count - written, lastBlock + written)
+                guard count > 0 || count < 0 && errno == EINTR else { throw failure(count < 0 ? errno : EIO) }
+                written += max(0, count)
+            }
+            length = max(length, lastBlock + written)
+            advance(by: part.count)
+            rest = rest.dropFirst(part.count)
+        }
+    }
+
+    /// Appends durably, if that needs no new zeros. On the loop.
+    ///
+    /// - Returns: false if it has not begun.
+    func append(_ bytes: [UInt8], by ring: WriteRing, completion: @escaping (SystemError?) -> Void) -> Bool {
+        guard fits(bytes) else { return false }
+        let blocks = stage(bytes[...], atLeast: 0)
+        return ring.write(blocks, to: descriptor, at: lastBlock) { [self, count = bytes.count] result in
+            guard result == blocks.count else { return completion(failure(result < 0 ? Int32(-result) : EIO)) }
+            advance(by: count)
+            completion(nil)
+        }
+    }
+
+    /// Zeros are never more than the buffer holds.
+    private func fits(_ bytes: [UInt8]) -> Bool { end + bytes.count <= length }
+
+    /// - Returns: whole blocks, from the last one on.
+    private func stage(_ bytes: ArraySlice<UInt8>, atLeast least: Int) -> UnsafeRawBufferPointer {
+        let used = kept + bytes.count
+        let count = (max(used, least) + Self.block - 1) / Self.block * Self.block
+        bytes.withUnsafeBytes { UnsafeMutableRawBufferPointer(rebasing: buffer[kept..<used]).copyMemory(from: $0) }
+        if let start = buffer.baseAddress { memset(start + used, 0, count - used) }
+        return UnsafeRawBufferPointer(rebasing: buffer[..<count])
+    }
+
+    private func advance(by count: Int) {
+        let used = kept + count
+        end += count
+        if used > kept { buffer.copyMemory(from: UnsafeRawBufferPointer(rebasing: buffer[used - kept..<used])) }
+    }
+
+    private func failure(_ code: Int32) -> SystemError { SystemError(operation: "write \(path)", code: code) }
+}
