@@ -1,6 +1,6 @@
 """Passes packets on between network namespaces, each after a while: the kernel may have no delay of its own.
 
-    far.py MILLISECONDS NAMESPACE=ADDRESS ...
+    far.py MILLISECONDS SHARE_THAT_IS_LOST NAMESPACE=ADDRESS ...
 
 Each namespace gets a device `far0` with its address. A further number on the standard input is a new delay.
 """
@@ -10,6 +10,7 @@ import ctypes
 import fcntl
 import heapq
 import os
+import random
 import select
 import socket
 import struct
@@ -33,7 +34,8 @@ def device(space, address):
 
 def main():
     delay = float(sys.argv[1]) / 1000
-    tunnels = {socket.inet_aton(address): device(space, address) for space, address in (each.split("=") for each in sys.argv[2:])}
+    loss, chance = float(sys.argv[2]), random.Random(1)
+    tunnels = {socket.inet_aton(address): device(space, address) for space, address in (each.split("=") for each in sys.argv[3:])}
     print("ready", flush=True)
     poller = select.poll()
     for descriptor in [0, *tunnels.values()]:
@@ -59,7 +61,7 @@ def main():
                     packet = os.read(descriptor, 65536)
                 except BlockingIOError:
                     break
-                if target := tunnels.get(packet[16:20]):
+                if (target := tunnels.get(packet[16:20])) and chance.random() >= loss:
                     count += 1
                     heapq.heappush(waiting, (time.monotonic() + delay, count, target, packet))
 

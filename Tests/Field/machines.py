@@ -95,12 +95,12 @@ class Network:
             finally:
                 assert LIBC.setns(home.fileno(), NETWORK_NAMESPACE) == 0
 
-    def far(self, milliseconds):
+    def far(self, milliseconds, loss=0):
         """Gives each machine a second address, `10.88.0.N`, from which every packet to another one takes so long."""
         spaces = [f"{machine.space}=10.88.0.{machine.number}" for machine in self.machines]
         with open(self.folder / "far", "wb") as log:
             process = subprocess.Popen(
-                [sys.executable, pathlib.Path(__file__).with_name("far.py"), str(milliseconds), *spaces], stdin=subprocess.PIPE,
+                [sys.executable, pathlib.Path(__file__).with_name("far.py"), str(milliseconds), str(loss), *spaces], stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE, stderr=log)
         self.processes.append(process)
         assert process.stdout.readline() == b"ready\n", (self.folder / "far").read_text()

@@ -6,9 +6,9 @@ import pytest
 from machines import healthy, until
 
 
-def far_nodes(network, milliseconds):
+def far_nodes(network, milliseconds, loss=0):
     machines = [network.machine() for _ in range(3)]
-    far = network.far(milliseconds)
+    far = network.far(milliseconds, loss)
     seeds = ",".join(f"{machine.far}:9000" for machine in machines)
     return [machine.node("--peer", f"{machine.far}:9000", "--seeds", seeds) for machine in machines], far
 
@@ -45,3 +45,14 @@ def test_a_network_that_becomes_slow_stops_nothing(network):
     until(lambda: all(node.is_healthy(3) for node in nodes), "healthy again")
     nodes[0].kill()
     nodes[1].completed(late)
+
+
+def test_a_network_that_loses_packets_loses_no_task(network):
+    nodes, _ = far_nodes(network, 5, loss=0.03)
+    healthy(nodes)
+    nodes[1].completed(nodes[0].submit({"task_type": "sleep", "payload": {"milliseconds": 20}}, 100))
+    healthy(nodes)
+    late = nodes[0].submit({"task_type": "noop", "delay": 3}, 20)
+    nodes[0].kill()
+    nodes[1].completed(late)
+    assert all("declared dead" not in node.log.read_text() for node in nodes), "no living node is called dead"
