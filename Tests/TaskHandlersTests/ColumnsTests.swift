@@ -28,7 +28,7 @@ import Testing
         ["28.1.98", "31.01.26", "01.02.26"], ["13.02.2024", "01.03.2024"], ["3/1/2024", "2/13/2025"],
         ["March 14, 2014", "April 2, 2014"], ["3. März 2024", "1. Mai 2024"], ["Jan-24", "Feb-24", "Dec-24"],
         ["2024 JAN", "2024 FEB"], ["Q4 2023", "Q1 2024"], ["12/2023", "01/2024"],
-        ["2024-1", "2024-10", "2024-11"], ["9 km", "12 km"], ["1,5E+01", "1,5E+02"],
+        ["2024-1", "2024-10", "2024-11"], ["9 km", "12 km"], ["2nd", "93rd", "100th", "101st"], ["1,5E+01", "1,5E+02"],
         ["2024-03-31T01:30:00+02:00", "2024-03-31T00:30:00+00:00"], ["1/2/2024 9:00:00 AM", "1/13/2024 8:00:00 AM"],
         ["Fri, 2 Feb 2024", "Mon, 5 Feb 2024", "Thu, 14 Mar 2024"], ["2024-03-31 9:00", "2024-03-31 10:00"],
     ]
@@ -44,6 +44,12 @@ import Testing
         #expect(sorted["rows"]?.elements.map { $0["a"]?.text } == cells)
         let above = try await ask(cells, "", #""filter":[{"column":"a","op":">","value":\#(quoted(cells[0]))}]"#)
         #expect(above["rows"]?.elements.map { $0["a"]?.text } == Array(cells.dropFirst()))
+    }
+
+    @Test func aNumberBeforeANameIsNoAmount() async throws {
+        await #expect(throws: HandlerError.self) {
+            try await ask(["12 Market Street"], "", #""aggregate":[{"op":"sum","column":"a","as":"s"}]"#)
+        }
     }
 
     /// What a query made is ordered as the column that it comes from.

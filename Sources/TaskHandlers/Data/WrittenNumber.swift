@@ -86,6 +86,11 @@ enum WrittenNumber {
     ) -> (isNegative: Bool, unit: Meaning.Unit)? {
         if before.isEmpty, after.isEmpty { return (false, .none) }
         let isApart = after.first == 0x20
+        // Words with capitals are a name, and no unit: `12 Market Street`.
+        if after.split(separator: 0x20).count(where: { $0.count > 4 && (0x41...0x5A).contains($0[$0.startIndex]) }) > 1
+        {
+            return nil
+        }
         var before = before.filter { $0 != 0x20 }
         var after = after.filter { $0 != 0x20 }
         var isNegative = false
@@ -108,7 +113,9 @@ enum WrittenNumber {
         else {
             return nil
         }
-        return (isNegative, .other(prefix + suffix))
+        // Ranks have one unit, though it is spelled in four ways.
+        let isRank = !isApart && ["st", "nd", "rd"].contains(suffix)
+        return (isNegative, .other(prefix + (isRank ? "th" : suffix)))
     }
 
     /// `km`, `µg/m³`. A unit comes after its number: before one stands the name of something, as in `A9`; and `9A` may be one, too.
