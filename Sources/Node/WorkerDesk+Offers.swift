@@ -26,15 +26,19 @@ extension WorkerDesk {
 
     /// Whom to visit for the best tasks, and which these are.
     ///
-    /// - Parameter isExpecting: the worker has waited here for a call.
-    func choose(_ wanted: Int, for interest: OfferInterest, isExpecting: Bool) async -> [OfferBook.Portion] {
+    /// - Parameters:
+    ///   - owner: see `OfferBook.choose`.
+    ///   - isExpecting: the worker has waited here for a call.
+    func choose(_ wanted: Int, of owner: NodeName? = nil, for interest: OfferInterest, isExpecting: Bool) async
+        -> [OfferBook.Portion]
+    {
         openBook(interest)
         for _ in 0..<Limits.offerRounds {
             await ask(wanted, for: interest, isExpecting)
             var portions: [OfferBook.Portion] = []
             var hasQuestions = false
             books.change(interest) {
-                portions = $0.choose(wanted, at: node.now)
+                portions = $0.choose(wanted, of: owner, at: node.now)
                 hasQuestions = $0.hasQuestions
             }
             if !portions.isEmpty || !hasQuestions { return portions }

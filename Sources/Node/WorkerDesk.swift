@@ -219,8 +219,8 @@ actor WorkerDesk {
     /// Whether the worker has what this node has given it, and its owners have heard of it just now: they need not hear again.
     ///
     /// One that was at another node meanwhile may have been given something there.
-    func remembers(_ visitor: Visitor, _ held: [WorkerLease]) -> Bool {
-        guard let memory = memories.value(of: visitor.worker, at: node.now) else { return false }
+    func remembers(_ worker: NodeName, _ held: [WorkerLease]) -> Bool {
+        guard let memory = memories.value(of: worker, at: node.now) else { return false }
         return node.now - memory.renewedAt < Limits.deskMemory && memory.held == Set(held)
     }
 

@@ -79,6 +79,11 @@ public protocol ClusterService: Sendable {
     func lease(_ request: LeaseRequest) async -> LeaseAnswer
     /// How such a worker's attempts ended: the verdicts stand in the order of the outcomes. Returns when they are committed.
     func settle(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict]
+
+    /// `settle`, for a worker that asks for more. It gets tasks if their leases can share the commit of the outcomes; if not, `lease` has them.
+    func settle(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], asking request: LeaseRequest
+    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])
     /// Says how long nobody may hear of their worker from now on.
     ///
     /// - Returns: those that it does not have any more; nil: their owners cannot be asked.

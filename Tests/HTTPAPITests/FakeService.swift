@@ -88,6 +88,10 @@ final class FakeService: ClusterService {
         }
     }
 
+    func settle(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], asking request: LeaseRequest
+    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) { (await settle(outcomes), []) }
+
     func settle(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
         let outcomes = outcomes.map(\.outcome)
         return update { state in

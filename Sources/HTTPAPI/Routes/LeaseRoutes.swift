@@ -160,11 +160,15 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         var (wish, outcomes) = try LeaseParser.request(request.body)
         wish.card = try WorkerCard(of: request.headers)
-        let verdicts = outcomes.isEmpty ? [] : await self.verdicts(on: outcomes)
+        let settled = outcomes.isEmpty ? (verdicts: [], tasks: []) : await service.settle(outcomes, asking: wish)
+        let verdicts = documents(settled.verdicts, on: outcomes)
         if wish.wait > quietTime {
             request.mayBegin(with: json(LeasesDocument([], stopped: [], verdicts: verdicts)))
         }
-        let answer = await untilClientLeaves(request.client) { [service, wish] in await service.lease(wish) }
+        let answer: LeaseAnswer =
+            settled.tasks.isEmpty
+            ? await untilClientLeaves(request.client) { [service, wish] in await service.lease(wish) }
+            : .tasks(settled.tasks, stopped: [])
         switch answer {
         case .tasks(let tasks, let stopped):
             let size = tasks.reduce(512) { $0 + 1024 + $1.spec.payload.count }
@@ -177,8 +181,8 @@ extension API {
         }
     }
 
-    private func verdicts(on outcomes: [LeaseParser.Outcome]) async -> [VerdictDocument] {
-        zip(outcomes, await service.settle(outcomes)).map { entry, verdict in
+    private func documents(_ verdicts: [LeaseVerdict], on outcomes: [LeaseParser.Outcome]) -> [VerdictDocument] {
+        zip(outcomes, verdicts).map { entry, verdict in
             switch verdict {
             case .settled(let isRecorded, let status, let next):
                 VerdictDocument(entry.lease, isRecorded: isRecorded, status: status, next: next)
@@ -191,7 +195,8 @@ extension API {
     func endLeases(_ request: APIRequest) async throws -> Response {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let verdicts = await verdicts(on: try LeaseParser.outcomes(request.body))
+        let outcomes = try LeaseParser.outcomes(request.body)
+        let verdicts = documents(await service.settle(outcomes), on: outcomes)
         return json(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
     }
 

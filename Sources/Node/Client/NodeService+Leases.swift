@@ -27,7 +27,7 @@ extension NodeService {
         let deadline = node.now + request.wait
         var held = request.holding ?? []
         // Between two requests of a busy worker its owners hear nothing new.
-        var isNews = await !actors.desk.remembers(visitor, held)
+        var isNews = await !actors.desk.remembers(request.worker, held)
         var isAll = request.holding != nil && isNews
         /// How often in a row owners had nothing for it: what they have may be for others, of another queue, say.
         var misses = 0

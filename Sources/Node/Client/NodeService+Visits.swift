@@ -87,7 +87,7 @@ extension NodeService {
         return (round.tasks, round.stopped)
     }
 
-    private func visit(
+    func visit(
         _ portions: [OfferBook.Portion], for interest: OfferInterest, _ news: Set<NodeName>, _ round: inout Round
     ) async {
         let visits = portions.map { ($0, round.visit($0, isNews: news.contains($0.owner))) }

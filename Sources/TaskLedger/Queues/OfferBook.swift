@@ -247,14 +247,17 @@ public struct OfferBook: Sendable {
 
     /// The best for a worker: whom to visit for it. Nobody else gets these meanwhile.
     ///
+    /// - Parameter owner: the choice ends before the first task of another one; nil: it does not.
     /// - Returns: fewer than are wanted if somebody has to be asked first (`hasQuestions`), or if there are no more.
-    public mutating func choose(_ wanted: Int, at now: Instant) -> [Portion] {
+    public mutating func choose(_ wanted: Int, of owner: NodeName? = nil, at now: Instant) -> [Portion] {
         var chosen: [NodeName: [TaskID]] = [:]
         var count = 0
         if let caller {
-            chosen[caller] = []
+            if owner ?? caller == caller { chosen[caller] = [] }
         } else if !hasQuestions {
-            while count < wanted, let item = ready.popHead(), let name = names[item.ledger] {
+            while count < wanted, owner == nil || ready.head.flatMap({ names[$0.ledger] }) == owner,
+                let item = ready.popHead(), let name = names[item.ledger]
+            {
                 owners[name]?.items[item.id] = nil
                 owners[name]?.visited.insert(item.id)
                 chosen[name, default: []].append(item.id)

@@ -217,7 +217,35 @@ final class Workers: @unchecked Sendable {
             outcome = .failed(TaskFailure(type: "scripted", message: "the script says so", isRetryable: isRetryable))
             world.observations.ended(held.run, .failed(isRetryable: isRetryable))
         }
-        report(lease, outcome, index, at: workers[index].node, life: workers[index].life)
+        let worker = workers[index]
+        // That gives up the request that waits, and perhaps its answer: a fault like a lost one.
+        if !isHealed, worker.saysAll, !worker.isDown, world.nodes[worker.node].life == .up, random.chance(50) {
+            exchange(lease, outcome, index)
+        } else {
+            report(lease, outcome, index, at: worker.node, life: worker.life)
+        }
+    }
+
+    /// The outcome goes with the request for more, as the libraries send it.
+    private func exchange(_ lease: WorkerLease, _ outcome: LeaseOutcome, _ index: Int) {
+        workers[index].request += 1
+        let worker = workers[index]
+        let request = LeaseRequest(
+            worker: name(index), taskTypes: [Self.taskType], limit: worker.slots, silence: worker.silence,
+            holding: leases(of: index).map(\.0).filter { $0 != lease })
+        world.nodes[worker.node].call {
+            await $0.settle([(lease, outcome)], asking: request)
+        } _: { [self] answer in
+            if case .settled? = answer?.verdicts.first {
+                finished += 1
+                if workers[index].life == worker.life { workers[index].held[lease] = nil }
+            } else {
+                report(lease, outcome, index, at: worker.node, life: worker.life)
+            }
+            guard workers[index].request == worker.request else { return }
+            take(answer.map { .tasks($0.tasks, stopped: []) }, index, from: worker.node)
+        }
+        world.after(Self.patience) { [self] in if workers[index].request == worker.request { askElsewhere(index) } }
     }
 
     /// Again and again, at one node after the other, until somebody has it.
