@@ -203,7 +203,9 @@ extension ProcessTests {
                 let code = try await exitCode(of: shell, within: .seconds(60))
                 let output = try String(contentsOfFile: folder + "/wheel.log", encoding: .utf8)
                 let odd = String(repeating: "odd", count: 21)
-                #expect(code == 0 && output == "hello world\n20000000\n\(odd)\n", "\(output)")
+                // The worker's log of the failure stands between them.
+                #expect(code == 0 && output.hasPrefix("hello world\n20000000\n"), "\(output)")
+                #expect(output.contains("apus.Failure: too long\n") && output.contains("\n\(odd)\n"), "\(output)")
             }
         }
 
