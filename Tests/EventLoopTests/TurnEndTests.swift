@@ -8,7 +8,8 @@ struct TurnEndTests {
             loop.execute {
                 for phase in TurnPhase.allCases.reversed() { loop.execute(in: phase) { ran.append(phase) } }
             }
-            #expect(try await ran.wait(count: 3) == [.decide, .tell, .flush])
+            let phases = try await ran.wait(count: 3)
+            #expect(phases == [.decide, .tell, .flush])
         }
     }
 

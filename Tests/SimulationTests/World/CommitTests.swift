@@ -92,6 +92,21 @@ import Testing
         #expect(tasks.map(\.id) == [id] && tasks.map(\.status) == [.pending])
     }
 
+    /// What a task costs: `scripts/bench cost` has the same of real nodes.
+    @Test func a_brief_task_takes_few_syncs_and_is_accepted_as_pending() {
+        let colony = Colony(WorldSettings(seed: 5, nodes: 3))
+        #expect(colony.untilWhole())
+        func groups() -> UInt64 { colony.world.nodes[0].look { $0.context.ledgers.status.groups } ?? 0 }
+        let before = groups()
+        for _ in 0..<100 {
+            colony.submit(1, to: 0, HandlerScript(milliseconds: 1))
+            colony.world.run(for: .milliseconds(20))
+        }
+        // The simulator holds every second handler up for a moment: its outcome is a group of its own.
+        #expect((100..<180).contains(groups() - before))
+        #expect(colony.accepted.count == 100 && colony.accepted.allSatisfy { !$0.status.isFinal })
+    }
+
     /// While a task waits for its turn to be written it may have been run again, and have ended again.
     @Test func the_registry_gets_no_end_that_is_not_committed() throws {
         let colony = Self.distant()
