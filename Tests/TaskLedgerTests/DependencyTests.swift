@@ -147,7 +147,7 @@ struct DependencyTests {
         while bench.owner.hasQuestions(at: bench.now), steps.count < 100 { steps.append(ask(&bench)) }
         #expect(steps.allSatisfy { $0.count <= 3 } && steps.count < 10)
         #expect(steps.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown one has its own time")
-        #expect(bench.owner.review == nil)
+        #expect(!bench.owner.parents.isReviewing)
         bench.now = bench.now + Limits.unknownInterval
         #expect(ask(&bench) == [parents[0]])
     }

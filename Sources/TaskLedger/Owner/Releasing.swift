@@ -25,77 +25,8 @@ public import ApusPrimitives
 /// child asks again after every parent that had not completed. A cycle cannot be: a task names only tasks that were accepted
 /// before it.
 extension TaskOwner {
-    /// A task of somebody that tasks of this node wait for.
-    struct Awaited: Sendable {
-        var children: Set<TaskID> = []  // Bound: open tasks.
-        /// When it is asked for again. A question for another time has lapsed.
-        var askAt: Instant
-        /// How often in a row nobody has known it.
-        var unknownAnswers = 0
-    }
-
-    struct Question: Ordered, Comparable {
-        var at: Instant
-        var parent: TaskID
-
-        var key: Question { self }
-        static func < (a: Question, b: Question) -> Bool { (a.at, a.parent) < (b.at, b.parent) }
-    }
-
-    /// The task is blocked: its parents are asked for at once.
-    mutating func awaitParents(of record: TaskRecord) {
-        for parent in record.openParents {
-            if awaited[parent] == nil {
-                awaited[parent] = Awaited(askAt: .zero)
-                questions.insert(Question(at: .zero, parent: parent))
-            }
-            awaited[parent]?.children.insert(record.id)
-        }
-    }
-
-    /// Going through the questions that there were at a view: others may have the parents now, so none of them waits for its time.
-    struct Review: Sendable {
-        /// Those that are asked since then are for later times.
-        let end: Instant
-        var last: Question?
-    }
-
-    /// Asks for everything again. There may be a million parents: each turn goes on with it.
-    mutating func askAllAgain(at now: Instant) {
-        if !awaited.isEmpty { review = Review(end: now + Limits.parentInterval) }
-    }
-
-    private mutating func goOnAsking(at now: Instant) {
-        var rest = settings.tasksPerStep
-        while rest > 0, let passed = review {
-            rest -= 1
-            guard let place = questions.place(after: passed.last), questions[place].at <= passed.end else {
-                review = nil
-                return
-            }
-            let question = questions[place]
-            review?.last = question
-            // One that nobody has known is asked for soon, and not sooner: it may be on its way from one owner to another.
-            guard question.at > now, let waiting = awaited[question.parent], waiting.askAt == question.at,
-                waiting.unknownAnswers == 0
-            else { continue }
-            questions.remove(at: place)
-            ask(question.parent, at: .zero)
-        }
-    }
-
-    private mutating func ask(_ parent: TaskID, at: Instant) {
-        awaited[parent]?.askAt = at
-        questions.insert(Question(at: at, parent: parent))
-    }
-
-    /// A task has ended here, committed: its children are told in the next turn.
-    mutating func endedHere(_ id: TaskID) { if awaited[id] != nil { ask(id, at: .zero) } }
-
     /// Whether `parentsToAsk` has something to do. While too much waits for the disk or the backups it has not: each commit causes a turn.
-    public func hasQuestions(at now: Instant) -> Bool {
-        !isCongested && (review != nil || questions.first.map { $0.at <= now } ?? false)
-    }
+    public func hasQuestions(at now: Instant) -> Bool { !isCongested && parents.hasQuestions(at: now) }
 
     private var isCongested: Bool { ledgers.contains(where: \.primary.isCongested) }
 
@@ -103,17 +34,14 @@ extension TaskOwner {
     /// later.
     public mutating func parentsToAsk(at now: Instant, timestamp: Timestamp) -> [TaskID] {
         guard hasQuestions(at: now) else { return [] }
-        goOnAsking(at: now)
+        parents.goOnAsking(at: now, upTo: settings.tasksPerStep)
         var asked: [TaskID] = []
         var room = roomForEnds
-        while !isCongested, let question = questions.first, question.at <= now, !room.isFull,
-            asked.count < Limits.askedParents
+        while !isCongested, !room.isFull, asked.count < Limits.askedParents,
+            let (parent, children) = parents.takeDue(at: now)
         {
-            _ = questions.popFirst()
-            let parent = question.parent
-            guard let waiting = awaited[parent], waiting.askAt == question.at else { continue }
-            guard waiting.children.contains(where: { isWaiting($0, for: parent) }) else {
-                awaited[parent] = nil
+            guard children.contains(where: { isWaiting($0, for: parent) }) else {
+                parents.remove(parent)
                 continue
             }
             if let record = task(parent) {
@@ -124,8 +52,7 @@ extension TaskOwner {
             } else {
                 asked.append(parent)
             }
-            // Later than what was asked right before a view that comes at this moment.
-            ask(parent, at: now + Limits.parentInterval + .nanoseconds(review == nil ? 0 : 1))
+            parents.askLater(parent, at: now)
         }
         return asked
     }
@@ -147,8 +74,7 @@ extension TaskOwner {
     private mutating func dependencyEnded(
         _ parent: TaskID, _ outcome: ParentOutcome, timestamp: Timestamp, room: inout Bound.Room
     ) -> Bool {
-        guard let waiting = awaited.removeValue(forKey: parent) else { return true }
-        var rest = waiting.children.sorted()[...]
+        var rest = parents.remove(parent).sorted()[...]
         while let child = rest.first {
             guard isWaiting(child, for: parent), let index = index(of: child) else {
                 rest.removeFirst()
@@ -161,26 +87,20 @@ extension TaskOwner {
             uncommittedEnds.insert(child)
             whenTellable(.ended(child), in: index)
         }
-        guard !rest.isEmpty else { return true }
-        awaited[parent] = Awaited(children: Set(rest), askAt: .zero)
-        ask(parent, at: .zero)
-        return false
+        if !rest.isEmpty { parents.add(rest, of: parent) }
+        return rest.isEmpty
     }
 
     private var roomForEnds: Bound.Room { Bound(count: settings.tasksPerStep, bytes: Limits.endBytes).room }
 
     /// Nobody knows the parent, and everybody who might was asked.
     public mutating func parentUnknown(_ parent: TaskID, at now: Instant, timestamp: Timestamp) {
-        guard let waiting = awaited[parent], task(parent) == nil else { return }
-        guard waiting.unknownAnswers + 1 >= Limits.unknownAnswers else {
-            awaited[parent]?.unknownAnswers += 1
-            return ask(parent, at: now + Limits.unknownInterval)
-        }
+        guard task(parent) == nil, parents.noteUnknown(parent, at: now) else { return }
         dependencyEnded(parent, ParentOutcome(end: .lost), timestamp: timestamp)
     }
 
     /// Somebody has it, or may have it.
-    public mutating func parentExists(_ parent: TaskID) { awaited[parent]?.unknownAnswers = 0 }
+    public mutating func parentExists(_ parent: TaskID) { parents.noteKnown(parent) }
 }
 
 extension TaskRecord {

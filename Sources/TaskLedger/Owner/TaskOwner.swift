@@ -255,10 +255,7 @@ public struct TaskOwner: Sendable {
     var began: Instant?
     /// Tasks whose lease was revoked, and until when the one that held it may still begin them.
     var revoked: [TaskID: Instant] = [:]  // Bound: open tasks.
-    /// Tasks that blocked ones wait for. See `Releasing`.
-    var awaited: [TaskID: Awaited] = [:]  // Bound: what open tasks wait for.
-    var questions = SortedChunks<Question>()  // Bound: `awaited`.
-    var review: Review?
+    var parents = ParentWaits()
     /// Workflows to be looked at, since something has happened to them.
     var stirred: Set<TaskID> = []  // Bound: workflows.
     /// Tasks that have ended, and of whose end somebody is to be told. See `Callbacks`.
@@ -370,7 +367,7 @@ public struct TaskOwner: Sendable {
         case .scheduled:
             if let due = record.due { setAlarm(at: due, for: record.id, in: index) }
         case .blocked:
-            awaitParents(of: record)
+            parents.add(blocked: record)
         case .processing:
             break
         case .completed, .failed, .cancelled, .expired:
@@ -454,7 +451,7 @@ public struct TaskOwner: Sendable {
                     // A client may want it run again by now.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
                     effects.append(.ended(record))
-                    endedHere(id)
+                    parents.endedHere(id)
                     if record.spec.workflow != nil { leaveOpen(record, in: index) }
                     noteCallback(of: record, in: index)
                     if !settings.hasRegistry { archived(id, under: record.resultToken) }

@@ -133,7 +133,7 @@ extension TaskOwner {
             #endif
             if lease.silence == nil { doubtful[id] = attempt } else { watch(lease, of: attempt, record.spec, at: now) }
         case .blocked:
-            awaitParents(of: record)
+            parents.add(blocked: record)
         case .completed, .failed, .cancelled, .expired:
             ledgers[index].primary.whenCommitted(.ended(id))
             uncommittedEnds.insert(id)

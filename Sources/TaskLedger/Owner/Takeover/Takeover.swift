@@ -119,7 +119,7 @@ extension TaskOwner {
         }
         let cutOff = revokeLeases(notHeldBy: members, leaseRests, at: now, timestamp: timestamp)
         for place in takeovers.indices { takeovers[place].cutOff = cutOff[takeovers[place].ledger] ?? 0 }
-        askAllAgain(at: now)
+        parents.askAllAgain(at: now)
         for index in ledgers.indices { advanceHandover(in: index, at: now, into: &effects) }
         var replication: [ReplicationEffect] = []
         for index in ledgers.indices { ledgers[index].primary.askAgain(into: &replication) }
