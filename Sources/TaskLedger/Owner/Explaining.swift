@@ -48,13 +48,13 @@ extension TaskOwner {
         case .pending: break
         }
         // First, since it goes on when all else is over, and only somebody can end it.
-        if rules[record.spec.queue]?.isPaused == true { return .queuePaused }
+        if limits.isPaused(record.spec.queue) { return .queuePaused }
         if let until = revoked[record.id] { return .fence(until: until) }
         if let index = index(of: record.id), let until = ledgers[index].restsUntil { return .fence(until: until) }
         if isPaused { return .ownerPaused }
         if let cause = typeCause(of: record.spec.type) { return cause }
         guard let index = index(of: record.id) else { return .next }
-        if starved.contains(record.spec.queue) { return .queueLimited(shortage(of: record.spec.queue) ?? .learning) }
+        if let shortage = limits.shortage(of: record.spec.queue) { return .queueLimited(shortage) }
         let items = ready.itemsAhead(
             of: item(record, ledgers[index].primary.id), limit: Limits.countedAhead + 1)
         let alive = items.count { $0.id != record.id && live($0) != nil }

@@ -238,17 +238,7 @@ public struct TaskOwner: Sendable {
     public var ownReadyCount: Int { max(0, readyCount - ready.othersCount) }
     /// Ready tasks of each queue, blocked or not.
     var readyOf: [String: Int] = [:]  // Bound: queues with open tasks.
-    /// Of queues that have any.
-    var rules: [String: QueueRules] = [:]  // Bound: settings.
-    /// Of queues with a rate or a limit on concurrency.
-    var credits: [String: Credits] = [:]  // Bound: settings.
-    /// Those of them that have ready tasks and no credits.
-    var starved: Set<String> = []  // Bound: settings.
-    /// Those whose homes have to be told what is held here.
-    var tellings: Set<String> = []  // Bound: settings.
-    /// Those with credits.
-    var lending: Set<String> = []  // Bound: settings.
-    var lastClaim: UInt64 = 0
+    var limits = QueueLimits()
     var meters: [String: QueueMeter] = [:]  // Bound: `Limits.meteredQueues`.
     var lastMeterSweep = Instant.zero
     /// When the first of them began.
@@ -359,7 +349,7 @@ public struct TaskOwner: Sendable {
             doubtful[record.id] = nil
             if let alarm = workers.end(record.id) { removeAlarm(at: alarm, for: record.id, in: index) }
             progress[record.id] = nil
-            leaseEnded(of: record.spec.queue)
+            limits.leaseEnded(of: record.spec.queue)
         }
         switch after {
         case .pending:

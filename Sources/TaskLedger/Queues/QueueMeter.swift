@@ -90,7 +90,7 @@ extension TaskOwner {
     /// How long the oldest ready task of all queues has been waiting, also if its queue holds it back. What is paused waits on
     /// purpose.
     public func longestWait(at now: Instant) -> Duration {
-        readyOf.keys.prefix(Limits.meteredQueues).lazy.filter { rules[$0]?.isPaused != true }
+        readyOf.keys.prefix(Limits.meteredQueues).lazy.filter { !limits.isPaused($0) }
             .compactMap { oldestAge(of: $0, at: now) }.max() ?? .zero
     }
 

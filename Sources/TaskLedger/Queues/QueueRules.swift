@@ -35,39 +35,27 @@ public struct QueueRules: Hashable, Sendable {
 extension TaskOwner {
     /// A view: the settings of queues that have any; all others are as without.
     public mutating func setRules(_ new: [String: QueueRules]) {
-        let old = rules
-        rules = new
+        let old = limits.rules
+        limits.rules = new
         for queue in Set(old.keys).union(new.keys).sorted() where old[queue] != new[queue] {
             ready.setShare(new[queue].flatMap { $0.weight == 1 ? nil : $0.weight }, of: queue)
             reconsider(queue)
         }
-        voidCredits()
+        for queue in limits.voidCredits() { reconsider(queue) }
     }
 
     /// Takes the queue out of the order of the ready tasks, or back into it.
     mutating func reconsider(_ queue: String) {
-        let isPaused = rules[queue]?.isPaused == true
+        let isPaused = limits.isPaused(queue)
         #if PLANTED_BUGS
-        let isBlocked = isPaused && !PlantedBug.isActive(.pauseIgnored) || lacksCredits(queue)
+        let isBlocked = isPaused && !PlantedBug.isActive(.pauseIgnored) || limits.lacksCredits(queue)
         #else
-        let isBlocked = isPaused || lacksCredits(queue)
+        let isBlocked = isPaused || limits.lacksCredits(queue)
         #endif
-        noteStarving(queue)
+        limits.noteStarving(queue, hasReady: readyOf[queue] != nil)
         guard isBlocked != ready.isBlocked(queue) else { return }
         readyCount += (readyOf[queue] ?? 0) * (isBlocked ? -1 : 1)
         ready.setBlocked(isBlocked, queue)
-    }
-
-    private func lacksCredits(_ queue: String) -> Bool {
-        rules[queue]?.isLimited == true && (credits[queue]?.count ?? 0) == 0
-    }
-
-    private mutating func noteStarving(_ queue: String) {
-        if readyOf[queue] != nil, lacksCredits(queue), rules[queue]?.isPaused != true {
-            starved.insert(queue)
-        } else {
-            starved.remove(queue)
-        }
     }
 
     // MARK: Length
@@ -103,7 +91,7 @@ extension TaskOwner {
 
     /// Nil: the queue has no bound of its own.
     private func room(in queue: String) -> QueueRoom? {
-        guard let rules = rules[queue], rules.maxLength != nil || rules.maxBytes != nil else { return nil }
+        guard let rules = limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else { return nil }
         let length = length(of: queue)
         return QueueRoom(
             tasks: rules.maxLength.map { max(0, $0 - length) } ?? .max,
@@ -121,7 +109,7 @@ extension TaskOwner {
 
     /// How many of these tasks, from the first on, their queues have room for.
     public func fittingQueues(_ specs: [TaskSpec]) -> Int {
-        guard !rules.isEmpty else { return specs.count }
+        guard !limits.rules.isEmpty else { return specs.count }
         var rooms: [String: QueueRoom?] = [:]
         for (position, spec) in specs.enumerated() {
             if rooms[spec.queue] == nil { rooms[spec.queue] = .some(room(in: spec.queue)) }
@@ -141,7 +129,7 @@ extension TaskOwner {
     mutating func countReady(_ change: Int, of queue: String) {
         let count = (readyOf[queue] ?? 0) + change
         readyOf[queue] = count == 0 ? nil : count
-        if !credits.isEmpty { noteStarving(queue) }
+        if limits.needsCredits { limits.noteStarving(queue, hasReady: count != 0) }
         if !ready.isBlocked(queue) { readyCount += change }
     }
 }
