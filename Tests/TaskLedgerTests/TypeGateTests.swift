@@ -154,4 +154,14 @@ import Testing
                 timestamp: Sample.at) == 0)
         #expect(bench.owner.derivedFault() == nil)
     }
+
+    @Test func aFailureDuringTheRestDoesNotProlongIt() {
+        var (gates, ready) = (TypeGates(), ReadyQueues(serving: nil))
+        let breaker = TypeRules.Breaker(failures: 2, rest: .seconds(1))
+        gates.setRules(["t": TypeRules(breaker: breaker)], running: [:], ready: &ready)
+        for time: Int64 in 1...3 { gates.noteEnd(of: "t", hasFailed: true, at: Sample.instant(time), ready: &ready) }
+        #expect(gates.waitCause(of: "t") == .breakerOpen(.open(until: Sample.instant(1002))))
+        gates.setRules(["t": TypeRules()], running: [:], ready: &ready)
+        #expect(gates.waitCause(of: "t") == nil && gates.nextAlarm == nil)
+    }
 }

@@ -32,14 +32,14 @@ extension TaskOwner {
 
     /// When the next delay, retry, expiry or end of a rest is due; nil if there is none.
     public var nextAlarm: Instant? {
-        [ledgers.lazy.compactMap(\.alarms.first?.at).min(), nextRestEnd, nextTypeAlarm].compactMap { $0 }.min()
+        [ledgers.lazy.compactMap(\.alarms.first?.at).min(), nextRestEnd, gates.nextAlarm].compactMap { $0 }.min()
     }
 
     /// Tasks that have become due, or have rested, are ready; tasks that were not started in time are expired. If they are many
     /// some are left: `nextAlarm` has come, then.
     public mutating func wake(at now: Instant, timestamp: Timestamp) {
         endRests(at: now)
-        endTypeRests(at: now)
+        gates.endRests(at: now, ready: &ready)
         var rest = settings.tasksPerStep
         for index in ledgers.indices {
             while rest > 0, let alarm = ledgers[index].alarms.first, alarm.at <= now {

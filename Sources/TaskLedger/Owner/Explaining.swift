@@ -52,7 +52,7 @@ extension TaskOwner {
         if let until = revoked[record.id] { return .fence(until: until) }
         if let index = index(of: record.id), let until = ledgers[index].restsUntil { return .fence(until: until) }
         if isPaused { return .ownerPaused }
-        if let cause = typeCause(of: record.spec.type) { return cause }
+        if let cause = gates.waitCause(of: record.spec.type) { return cause }
         guard let index = index(of: record.id) else { return .next }
         if let shortage = limits.shortage(of: record.spec.queue) { return .queueLimited(shortage) }
         let items = ready.itemsAhead(

@@ -96,7 +96,7 @@ extension TaskOwner {
                 .completed(
                     attempt.id, attempt.token, result: result, by: executor.name,
                     at: endTime(of: record, in: index, timestamp)), in: index, then: .ended(attempt.id))
-            noteEnd(of: record.spec.type, hasFailed: false, at: now)
+            gates.noteEnd(of: record.spec.type, hasFailed: false, at: now, ready: &ready)
             ledgers[index].primary.whenCommitted(settle)
             return
         }
@@ -166,7 +166,7 @@ extension TaskOwner {
     ) {
         defer {
             if failure.isRetryable, !record.isCancelRequested {
-                noteEnd(of: record.spec.type, hasFailed: true, at: now)
+                gates.noteEnd(of: record.spec.type, hasFailed: true, at: now, ready: &ready)
             }
         }
         if record.isCancelRequested {

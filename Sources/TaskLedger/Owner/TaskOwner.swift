@@ -260,8 +260,7 @@ public struct TaskOwner: Sendable {
     public var isPaused = false
     /// Of workers, which are no nodes. See `Workers`.
     var workers = WorkerWatches()
-    /// Of types with limits. See `TypeGates`.
-    var gates: [String: TypeGate] = [:]  // Bound: settings.
+    var gates = TypeGates()
     /// Of attempts that run. See `Progress`.
     var progress: [TaskID: (attempt: AttemptID, progress: TaskProgress)] = [:]  // Bound: open tasks.
     /// Leases that were inherited, or whose grant may not have arrived: their holders are asked.
@@ -342,7 +341,9 @@ public struct TaskOwner: Sendable {
     mutating func settle(_ record: TaskRecord, was before: TaskStatus?, in index: Int) {
         let after = record.status
         guard before != after else { return }
-        if !gates.isEmpty, before == .processing || after == .processing { noteRunning(record, in: index) }
+        if !gates.isEmpty, before == .processing || after == .processing {
+            gates.noteRunning(record, in: ledgers[index].primary.id, ready: &ready)
+        }
         if record.spec.workflow != nil, after != .processing { enroll(record, in: index) }
         if before == .pending { unqueue(record, in: index) }
         if before == .processing {

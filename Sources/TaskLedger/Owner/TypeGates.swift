@@ -49,6 +49,19 @@ struct TypeGate: Sendable {
     }
 
     var breakerState: BreakerState? { restsUntil.map { .open(until: $0) } ?? (isTrying ? .halfOpen : nil) }
+
+    mutating func noteEnd(hasFailed: Bool, at now: Instant) {
+        guard let breaker = rules.breaker else { return }
+        failures = hasFailed ? failures + 1 : 0
+        guard hasFailed else { return endRest(isTrying: false) }
+        // What began before it has opened says nothing new.
+        if restsUntil == nil, isTrying || failures >= breaker.failures { restsUntil = now + breaker.rest }
+    }
+
+    mutating func endRest(isTrying: Bool) {
+        restsUntil = nil
+        self.isTrying = isTrying
+    }
 }
 
 /// Limits and circuit breakers of types of tasks: each owner keeps them for the tasks that it owns, no matter who runs them.
@@ -60,24 +73,73 @@ struct TypeGate: Sendable {
 /// | half-open | after that | one at a time, until one completes; if it fails, the breaker opens again |
 ///
 /// What does not start is ready all the while: it uses no attempt, and has its place in the queue.
+struct TypeGates: Sendable {
+    private(set) var byType: [String: TypeGate] = [:]  // Bound: settings.
+
+    var isEmpty: Bool { byType.isEmpty }
+    /// When the first breaker has been open for long enough.
+    var nextAlarm: Instant? { isEmpty ? nil : byType.values.compactMap(\.restsUntil).min() }
+
+    /// Every change of a gate goes through here, so that the ready queue knows which are closed.
+    private mutating func update(_ type: String, _ ready: inout ReadyQueues, _ change: (inout TypeGate) -> Void) {
+        guard let place = byType.index(forKey: type) else { return }
+        change(&byType.values[place])
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.typeLimitIgnored) { return }
+        #endif
+        ready.setClosed(byType[type]?.isClosed == true, type)
+    }
+
+    mutating func setRules(_ new: [String: TypeRules], running: [String: [TaskID: LedgerID]], ready: inout ReadyQueues)
+    {
+        for type in byType.keys.sorted() where new[type] == nil {
+            byType[type] = nil
+            ready.setClosed(false, type)
+        }
+        for (type, rules) in new.sorted(by: { $0.key < $1.key }) {
+            byType[type, default: TypeGate(rules: rules)].rules = rules
+            update(type, &ready) { gate in
+                gate.running = running[type] ?? [:]
+                if rules.breaker == nil { gate.endRest(isTrying: false) }
+            }
+        }
+    }
+
+    /// A task is leased, or not any more.
+    mutating func noteRunning(_ record: TaskRecord, in ledger: LedgerID, ready: inout ReadyQueues) {
+        update(record.spec.type, &ready) { $0.running[record.id] = record.status == .processing ? ledger : nil }
+    }
+
+    mutating func endAll(of ledger: LedgerID, ready: inout ReadyQueues) {
+        for type in byType.keys.sorted() {
+            update(type, &ready) { gate in gate.running = gate.running.filter { $0.value != ledger } }
+        }
+    }
+
+    /// An attempt has ended.
+    ///
+    /// - Parameter hasFailed: in a way that may pass: what is wrong with a task itself says nothing of its type.
+    mutating func noteEnd(of type: String, hasFailed: Bool, at now: Instant, ready: inout ReadyQueues) {
+        update(type, &ready) { $0.noteEnd(hasFailed: hasFailed, at: now) }
+    }
+
+    mutating func endRests(at now: Instant, ready: inout ReadyQueues) {
+        for (type, gate) in byType where gate.restsUntil.map({ $0 <= now }) ?? false {
+            update(type, &ready) { $0.endRest(isTrying: true) }
+        }
+    }
+
+    func waitCause(of type: String) -> WaitCause? {
+        guard let gate = byType[type], gate.isClosed else { return nil }
+        return gate.breakerState.map { .breakerOpen($0) } ?? .typeLimited
+    }
+}
+
 extension TaskOwner {
     /// A view: the rules of types that have any; all others are as without.
     public mutating func setTypeRules(_ new: [String: TypeRules]) {
-        guard !new.isEmpty || !gates.isEmpty else { return }
-        for type in gates.keys.sorted() where new[type] == nil {
-            gates[type] = nil
-            ready.setClosed(false, type)
-        }
         let running = new.isEmpty ? [:] : runningTasks(of: Set(new.keys))
-        for (type, rules) in new.sorted(by: { $0.key < $1.key }) {
-            gates[type, default: TypeGate(rules: rules)].rules = rules
-            gates[type]?.running = running[type] ?? [:]
-            if rules.breaker == nil {
-                gates[type]?.restsUntil = nil
-                gates[type]?.isTrying = false
-            }
-            reconsider(type: type)
-        }
+        gates.setRules(new, running: running, ready: &ready)
     }
 
     private func runningTasks(of types: Set<String>) -> [String: [TaskID: LedgerID]] {
@@ -91,70 +153,9 @@ extension TaskOwner {
         return running
     }
 
-    private mutating func reconsider(type: String) {
-        guard let gate = gates[type] else { return }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.typeLimitIgnored) { return }
-        #endif
-        ready.setClosed(gate.isClosed, type)
-    }
-
-    /// A task is leased, or not any more.
-    mutating func noteRunning(_ record: TaskRecord, in index: Int) {
-        let type = record.spec.type
-        guard gates[type] != nil else { return }
-        gates[type]?.running[record.id] = record.status == .processing ? ledgers[index].primary.id : nil
-        reconsider(type: type)
-    }
-
-    mutating func gatesLeave(_ ledger: LedgerID) {
-        for type in gates.keys.sorted() {
-            let running = gates[type]?.running.filter { $0.value != ledger }
-            gates[type]?.running = running ?? [:]
-            reconsider(type: type)
-        }
-    }
-
-    /// An attempt has ended.
-    ///
-    /// - Parameter hasFailed: in a way that may pass: what is wrong with a task itself says nothing of its type.
-    mutating func noteEnd(of type: String, hasFailed: Bool, at now: Instant) {
-        guard let breaker = gates[type]?.rules.breaker else { return }
-        if hasFailed {
-            gates[type]?.failures += 1
-            // What began before it has opened says nothing new.
-            if gates[type]?.restsUntil == nil,
-                gates[type]?.isTrying == true || gates[type]?.failures ?? 0 >= breaker.failures
-            {
-                gates[type]?.restsUntil = now + breaker.rest
-            }
-        } else {
-            gates[type]?.failures = 0
-            gates[type]?.restsUntil = nil
-            gates[type]?.isTrying = false
-        }
-        reconsider(type: type)
-    }
-
-    /// When the first breaker has been open for long enough.
-    var nextTypeAlarm: Instant? { gates.isEmpty ? nil : gates.values.compactMap(\.restsUntil).min() }
-
-    mutating func endTypeRests(at now: Instant) {
-        for (type, gate) in gates where gate.restsUntil.map({ $0 <= now }) ?? false {
-            gates[type]?.restsUntil = nil
-            gates[type]?.isTrying = true
-            reconsider(type: type)
-        }
-    }
-
     /// Breakers that are not closed, ascending by type, and the queues in which tasks wait for them.
     public var openBreakers: [(type: String, state: BreakerState, queues: [String])] {
-        gates.compactMap { type, gate in gate.breakerState.map { (type, $0, ready.queues(of: type)) } }
+        gates.byType.compactMap { type, gate in gate.breakerState.map { (type, $0, ready.queues(of: type)) } }
             .sorted { $0.type < $1.type }
-    }
-
-    func typeCause(of type: String) -> WaitCause? {
-        guard let gate = gates[type], gate.isClosed else { return nil }
-        return gate.breakerState.map { .breakerOpen($0) } ?? .typeLimited
     }
 }

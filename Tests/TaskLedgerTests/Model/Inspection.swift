@@ -94,7 +94,7 @@ extension TaskOwner {
         let queued = ledgers.reduce(0) { $0 + $1.readyOf.values.reduce(0, +) }
         if queued != ready.count { return "the ready queue says that it has \(ready.count) tasks, counted \(queued)" }
         var rest = ready
-        for type in gates.keys { rest.setClosed(false, type) }
+        for type in gates.byType.keys { rest.setClosed(false, type) }
         var count = 0
         while let item = rest.popHead() {
             guard live(item) != nil else { return "\(item.id) has lapsed, and has a turn" }
@@ -109,7 +109,7 @@ extension TaskOwner {
 
     /// Types with limits know what runs of them.
     private func gateFault() -> String? {
-        for (type, gate) in gates {
+        for (type, gate) in gates.byType {
             var running: [TaskID: LedgerID] = [:]
             for owned in ledgers {
                 for record in owned.primary.state.tasks where record.status == .processing && record.spec.type == type {

@@ -186,7 +186,7 @@ extension TaskOwner {
         doubtful = doubtful.filter { $0.value.ledger != ledger }
         workers.endAll(of: ledger)
         progress = progress.filter { $0.value.attempt.ledger != ledger }
-        gatesLeave(ledger)
+        gates.endAll(of: ledger, ready: &ready)
         return owned.primary.remains
     }
 
