@@ -106,10 +106,10 @@ import Testing
 
     @Test func solitaryTaskOfAForgottenLedgerFreesTheNode() throws {
         var bench = OwnerBench()
-        bench.owner.solitary = Sample.task(77)
+        bench.owner.slots.solitary = Sample.task(77)
         let attempt = AttemptID(ledger: LedgerID(9), id: Sample.task(77), token: Sample.token(1))
         bench.report(attempt, .completed([]))
-        #expect(bench.owner.solitary == nil)
+        #expect(bench.owner.slots.solitary == nil)
     }
 }
 

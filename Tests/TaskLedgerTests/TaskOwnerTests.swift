@@ -181,10 +181,10 @@ struct OwnerBench {
         var bench = OwnerBench(backups: [Sample.replica("b")])
         let ids = try bench.submit(Self.spec(10, delivery: .atMostOnce), Self.spec(1))
         #expect(bench.turn().starts.map(\.id) == [ids[1]])
-        #expect(bench.owner.reserved == 1)
+        #expect(bench.owner.slots.reserved == 1)
         bench.install(view: 2)
         #expect(bench.turn().starts.map(\.id) == [ids[0]])
-        #expect(bench.owner.reserved == 0)
+        #expect(bench.owner.slots.reserved == 0)
     }
 
     @Test func pausedOwnerStartsAndGrantsNothing() throws {
@@ -327,7 +327,7 @@ struct OwnerBench {
         }
         #expect(bench.status(id) == .failed)
         #expect(bench.owner.task(id)?.failure?.type == "poison")
-        #expect(bench.owner.solitary == nil)
+        #expect(bench.owner.slots.solitary == nil)
     }
 
     /// The start of what was inherited waits until it is committed: it might be what took the process down.

@@ -48,7 +48,7 @@ extension TaskOwner {
         into effects: inout [OwnerEffect]
     ) {
         let attempt = report.attempt
-        if solitary == attempt.id, executor == me { solitary = nil }
+        if executor == me { slots.endSolitude(of: attempt.id) }
         guard let index = index(of: attempt.ledger) else { return }
         reach(attempt.id, in: index)
         guard let record = ledgers[index].primary.state[attempt.id] else {
@@ -201,7 +201,7 @@ extension TaskOwner {
         }
         #endif
         doubtful[record.id] = nil
-        if solitary == record.id { solitary = nil }
+        slots.endSolitude(of: record.id)
         if record.isCancelRequested {
             self.record(.cancelled(record.id, at: timestamp), in: index, then: .ended(record.id))
         } else if record.spec.delivery == .atMostOnce {

@@ -2,8 +2,11 @@ public import ApusPrimitives
 
 /// Starting tasks in this node's own slots.
 extension TaskOwner {
+    /// Slots of this node that nothing runs in or waits for.
+    public var freeSlots: Int { slots.free }
+
     /// Slots became free, or are taken by tasks of other owners: the worker pool says how many are free now.
-    public mutating func slotsFree(_ count: Int) { freeSlots = max(0, count - reserved) }
+    public mutating func slotsFree(_ count: Int) { slots.noteIdle(count) }
 
     /// Starts the best ready tasks as long as slots are free.
     ///
@@ -11,10 +14,10 @@ extension TaskOwner {
     /// by others, which was interrupted before, or which was inherited: its start waits for the commit. A task that was
     /// interrupted twice starts only when nothing else runs here, and nothing else starts beside it.
     public mutating func startReady(at now: Instant, timestamp: Timestamp, into effects: inout [OwnerEffect]) {
-        guard !isPaused, solitary == nil else { return }
+        guard !isPaused, slots.solitary == nil else { return }
         dropOldCredits(at: now)
         var kept: [ReadyQueues.Item] = []
-        while freeSlots > 0, let taken = ready.popHead() {
+        while slots.free > 0, let taken = ready.popHead() {
             guard let (index, record) = live(taken) else { continue }
             #if PLANTED_BUGS
             let now = PlantedBug.isActive(.expiryIgnored) ? Instant.zero : now
@@ -26,7 +29,7 @@ extension TaskOwner {
                 continue
             }
             let isSolitary = record.isSuspectedPoison
-            if isSolitary, freeSlots < settings.slots {
+            if isSolitary, !slots.areAllFree {
                 kept.append(taken)
                 break
             }
@@ -41,17 +44,17 @@ extension TaskOwner {
                 self.record(.leased(record.id, lease), in: index)
                 useCredit(record.spec.queue)
                 effects.append(.start(assignment))
-                freeSlots -= 1
+                slots.occupy(isReserved: false)
                 continue
             }
             #endif
             self.record(.leased(record.id, lease), in: index, then: waits ? .start(assignment) : nil)
             meterStart(record, attempt: record.attempts + 1, at: now)
             useCredit(record.spec.queue)
-            if waits { reserved += 1 } else { effects.append(.start(assignment)) }
-            freeSlots -= 1
+            if !waits { effects.append(.start(assignment)) }
+            slots.occupy(isReserved: waits)
             if isSolitary {
-                solitary = record.id
+                slots.solitary = record.id
                 break
             }
         }

@@ -250,12 +250,7 @@ public struct TaskOwner: Sendable {
     var stirred: Set<TaskID> = []  // Bound: workflows.
     /// Tasks that have ended, and of whose end somebody is to be told. See `Callbacks`.
     var untold: Set<TaskID> = []  // Bound: ended tasks with callbacks.
-    /// Slots of this node that nothing runs in or waits for.
-    public internal(set) var freeSlots: Int
-    /// Slots that wait for the commit of a lease.
-    var reserved = 0
-    /// A task that has to be alone holds all slots until it ends.
-    var solitary: TaskID?
+    var slots: Slots
     /// Nothing starts or is granted: the node is draining, or fenced.
     public var isPaused = false
     /// Of workers, which are no nodes. See `Workers`.
@@ -287,7 +282,7 @@ public struct TaskOwner: Sendable {
     public init(me: NodeID, settings: Settings, seed: UInt64) {
         self.me = me
         self.settings = settings
-        freeSlots = settings.slots
+        slots = Slots(count: settings.slots)
         ready = ReadyQueues(serving: settings.taskTypes)
         generator = SeededGenerator(seed: seed)
         ids = TaskIDGenerator(seed: generator.next())
@@ -430,7 +425,7 @@ public struct TaskOwner: Sendable {
                 switch action {
                 case .accepted(let request): effects.append(.accepted(request: request))
                 case .start(let assignment):
-                    reserved -= 1
+                    slots.endReservation()
                     effects.append(.start(assignment))
                 case .grant(let assignments, let thief): effects.append(.grant(assignments, to: thief))
                 case .shardsFrozen(let view): shardsFrozen(in: index, view)

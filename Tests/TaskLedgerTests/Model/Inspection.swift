@@ -54,7 +54,7 @@ extension TaskOwner {
         for attempt in doubtful.values where lease(of: attempt) == nil {
             return "a doubt about \(attempt.id) has no lease"
         }
-        return reserved < 0 ? "\(reserved) slots are reserved" : nil
+        return slots.reserved < 0 ? "\(slots.reserved) slots are reserved" : nil
     }
 
     /// Whatever has ended can be forgotten in its turn; and what waits for a workflow waits for one that needs it.
@@ -125,9 +125,9 @@ extension TaskOwner {
     func leftover(copies: Int) -> String? {
         if !doubtful.isEmpty { return "doubts about \(doubtful.keys.sorted())" }
         if readyCount != 0 { return "\(readyCount) tasks are ready" }
-        if reserved != 0 { return "\(reserved) slots are reserved" }
+        if slots.reserved != 0 { return "\(slots.reserved) slots are reserved" }
         if restingCount != 0 { return "\(restingCount) tasks rest" }
-        if let solitary { return "\(solitary) holds all slots" }
+        if let solitary = slots.solitary { return "\(solitary) holds all slots" }
         for owned in ledgers {
             if let fault = owned.primary.leftover(copies: copies) { return "\(owned.primary.id): \(fault)" }
         }

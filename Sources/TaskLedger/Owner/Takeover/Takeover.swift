@@ -175,14 +175,14 @@ extension TaskOwner {
         for action in owned.primary.takeUncommitted() + owned.withheld {
             switch action {
             case .accepted(let request): effects.append(.unconfirmed(request: request))
-            case .start: reserved -= 1
+            case .start: slots.endReservation()
             case .ended(let id): uncommittedEnds.remove(id)
             case .resultSettled(let id): resultSettled(id)
             case .grant, .settle, .shardsFrozen, .inherited: break
             }
         }
         unqueueAll(of: owned)
-        if let id = solitary, owned.primary.state.has(id) { solitary = nil }
+        if let id = slots.solitary, owned.primary.state.has(id) { slots.endSolitude(of: id) }
         doubtful = doubtful.filter { $0.value.ledger != ledger }
         workers.endAll(of: ledger)
         progress = progress.filter { $0.value.attempt.ledger != ledger }
