@@ -87,11 +87,11 @@ import Testing
             _ = try bench.submit(spec)
         }
         for number in 0...Limits.meteredQueues { try submit(number) }
-        #expect(bench.owner.meters.count == Limits.meteredQueues)
+        #expect(bench.owner.meters.queues.count == Limits.meteredQueues)
         #expect(bench.owner.statistics(of: "q\(Limits.meteredQueues)", at: bench.now) == nil)
         bench.now += Limits.meterWindow * 2
         try submit(5000)
         #expect(bench.owner.statistics(of: "q5000", at: bench.now)?.arrivals == 1)
-        #expect(bench.owner.meters.count == 1)
+        #expect(bench.owner.meters.queues.count == 1)
     }
 }

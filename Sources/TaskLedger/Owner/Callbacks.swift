@@ -49,7 +49,7 @@ extension TaskOwner {
                 let delivery = record.delivery(at: now)
             else { continue }
             make(delivery, of: id, in: index)
-            meterArrival(in: delivery.spec.queue, at: now)
+            meters.noteArrival(in: delivery.spec.queue, at: now)
         }
         untold.removeAll()
     }

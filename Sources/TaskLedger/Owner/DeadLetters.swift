@@ -51,7 +51,7 @@ extension TaskOwner {
                 else { break }
                 rest -= 1
                 forgetLetter(record, in: index)
-                counters.lettersDropped += 1
+                meters.counters.lettersDropped += 1
             }
         }
     }

@@ -54,7 +54,7 @@ extension TaskOwner {
             return .taken
         }
         acceptTogether(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
-        meterArrivals(specs, at: now)
+        meters.noteArrivals(specs, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return .done
     }

@@ -168,7 +168,7 @@ extension TaskOwner {
             }
         }
         record(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
-        meterArrival(in: spec.queue, at: now)
+        meters.noteArrival(in: spec.queue, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return .decided(.fired(id))
     }

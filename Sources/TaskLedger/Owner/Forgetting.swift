@@ -139,7 +139,7 @@ extension TaskOwner {
                 ledgers[index].lastUnwrittenKept = oldest
             } else {
                 ledgers[index].unwritten.remove(at: place)
-                counters.outcomesCut += 1
+                meters.counters.outcomesCut += 1
                 record(.forgotten(oldest), in: index)
             }
         }
@@ -160,7 +160,7 @@ extension TaskOwner {
             return true
         }
         if isHeld(id, in: index) { return false }
-        if !settings.hasRegistry { counters.outcomesCut += 1 }
+        if !settings.hasRegistry { meters.counters.outcomesCut += 1 }
         self.record(.forgotten(id), in: index)
         return true
     }

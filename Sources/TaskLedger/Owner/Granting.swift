@@ -43,7 +43,7 @@ extension TaskOwner {
         func isWanting() -> Bool { granted.count < limit && (granted.count < slots || work < Limits.batchTime * slots) }
         func give(_ record: TaskRecord, in index: Int) -> Lease {
             size += record.cost
-            work += durations.mean(of: record.spec.type)
+            work += meters.durations.mean(of: record.spec.type)
             let assignment = assignment(record, in: index)
             granted.append((index, assignment))
             return Lease(token: assignment.token, holder: thief, at: timestamp, isStarted: false)
@@ -88,7 +88,7 @@ extension TaskOwner {
             let mine = granted.filter { $0.ledger == index }.map(\.assignment)
             if !mine.isEmpty { ledgers[index].primary.whenCommitted(.grant(mine, thief)) }
         }
-        counters.granted += UInt64(granted.count)
+        meters.counters.granted += UInt64(granted.count)
         return granted.count
     }
 

@@ -109,7 +109,7 @@ extension TaskOwner {
         guard spec.expiry != 0 else { return .late(id) }
         guard fittingQueues([spec]) == 1 else { return .queueFull(id) }
         record(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
-        meterArrival(in: spec.queue, at: now)
+        meters.noteArrival(in: spec.queue, at: now)
         return .accepted(id)
     }
 
@@ -121,7 +121,7 @@ extension TaskOwner {
         if let shortage = shortage(for: specs, in: index, at: now) { throw shortage }
         guard firstFull(specs) == nil else { return .queueFull(ids[0]) }
         acceptTogether(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
-        meterArrivals(specs, at: now)
+        meters.noteArrivals(specs, at: now)
         return .accepted(ids[0])
     }
 

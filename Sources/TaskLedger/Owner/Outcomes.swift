@@ -69,15 +69,15 @@ extension TaskOwner {
             return
         }
         if let start = record.startedAt, record.lease?.token == attempt.token {
-            durations.measured(.milliseconds(timestamp.milliseconds - start.milliseconds), of: record.spec.type)
+            meters.durations.measured(.milliseconds(timestamp.milliseconds - start.milliseconds), of: record.spec.type)
             switch report.outcome {
-            case .completed, .failed: meterRun(record, from: start, at: now, timestamp)
+            case .completed, .failed: meters.noteRun(record, from: start, at: now, timestamp)
             case .stopped, .released: break
             }
         }
         defer {
             if ledgers[index].primary.state[attempt.id]?.status.isFinal == true {
-                meter(record.spec.queue, at: now) { $0.completions += 1 }
+                meters.noteCompletion(in: record.spec.queue, at: now)
             }
         }
         let settle = Action.settle(attempt, executor)
@@ -134,7 +134,7 @@ extension TaskOwner {
     /// The task has its outcome already.
     private mutating func discard(_ report: AttemptReport, _ record: TaskRecord, from executor: NodeID, in index: Int) {
         if isDuplicate(report, of: record.finalToken, in: index) {
-            counters.duplicatesDiscarded += 1
+            meters.counters.duplicatesDiscarded += 1
             self.record(.duplicateDiscarded(record.id), in: index)
         }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
@@ -143,7 +143,7 @@ extension TaskOwner {
     /// The task had its outcome, and its record is gone. A task that was never known is not settled.
     private mutating func discardForgotten(_ report: AttemptReport, from executor: NodeID, in index: Int) {
         guard let final = ledgers[index].primary.state.forgotten[report.attempt.id] else { return }
-        if isDuplicate(report, of: final, in: index) { counters.duplicatesDiscarded += 1 }
+        if isDuplicate(report, of: final, in: index) { meters.counters.duplicatesDiscarded += 1 }
         ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
     }
 
@@ -229,7 +229,7 @@ extension TaskOwner {
     public mutating func began(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
         for attempt in attempts where lease(of: attempt)?.isStarted == false {
             if let index = index(of: attempt.ledger) {
-                if let record = task(attempt.id) { meterStart(record, attempt: record.attempts, at: now) }
+                if let record = task(attempt.id) { meters.noteStart(record, attempt: record.attempts, at: now) }
                 record(.started(attempt.id, attempt.token, at: timestamp), in: index)
             }
         }

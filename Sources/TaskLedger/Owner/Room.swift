@@ -53,11 +53,11 @@ extension TaskOwner {
             let cost = ledgers.reduce(0) { $0 + $1.primary.state.openCost }
             tooMany = max(tooMany, Double(bytes) * Double(max(open, 1)) / Double(max(cost, 1)))
         }
-        return drain.seconds(until: tooMany)
+        return meters.drain.seconds(until: tooMany)
     }
 
     /// To be called now and then: how fast tasks end is measured between these calls.
-    public mutating func measureDrain(at now: Instant) { drain.measure(counters.ended, at: now) }
+    public mutating func measureDrain(at now: Instant) { meters.measureDrain(at: now) }
 }
 
 /// How fast tasks have ended lately.

@@ -49,7 +49,7 @@ extension TaskOwner {
             }
             #endif
             self.record(.leased(record.id, lease), in: index, then: waits ? .start(assignment) : nil)
-            meterStart(record, attempt: record.attempts + 1, at: now)
+            meters.noteStart(record, attempt: record.attempts + 1, at: now)
             useCredit(record.spec.queue)
             if !waits { effects.append(.start(assignment)) }
             slots.occupy(isReserved: waits)

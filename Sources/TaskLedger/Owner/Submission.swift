@@ -36,7 +36,7 @@ extension TaskOwner {
             if ledgers[index].primary.state[given[0]] == nil {
                 acceptTogether(
                     zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
-                meterArrivals(specs, at: now)
+                meters.noteArrivals(specs, at: now)
             }
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return given
@@ -48,7 +48,7 @@ extension TaskOwner {
             accepted.append(id)
             guard !ledgers[index].primary.state.has(id) else { continue }
             record(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
-            meterArrival(in: spec.queue, at: now)
+            meters.noteArrival(in: spec.queue, at: now)
         }
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return accepted

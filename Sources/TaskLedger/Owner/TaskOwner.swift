@@ -239,10 +239,7 @@ public struct TaskOwner: Sendable {
     /// Ready tasks of each queue, blocked or not.
     var readyOf: [String: Int] = [:]  // Bound: queues with open tasks.
     var limits = QueueLimits()
-    var meters: [String: QueueMeter] = [:]  // Bound: `Limits.meteredQueues`.
-    var lastMeterSweep = Instant.zero
-    /// When the first of them began.
-    var began: Instant?
+    var meters = Meters()
     /// Tasks whose lease was revoked, and until when the one that held it may still begin them.
     var revoked: [TaskID: Instant] = [:]  // Bound: open tasks.
     var parents = ParentWaits()
@@ -262,8 +259,6 @@ public struct TaskOwner: Sendable {
     var doubtful: [TaskID: AttemptID] = [:]  // Bound: open tasks.
     var generator: SeededGenerator
     var ids: TaskIDGenerator
-    public internal(set) var counters = Counters()
-    var drain = DrainRate()
     /// Of tasks that have room, and are not submitted yet.
     var admitted = (count: 0, cost: 0)
     /// Tasks whose outcome nobody may see yet.
@@ -276,8 +271,6 @@ public struct TaskOwner: Sendable {
     public internal(set) var detachedChanges = 0
     /// Entries of ledgers that this node serves no more, which the journal does not hold yet.
     var released: [JournalRecord] = []
-    /// By type: how much work a grant is.
-    var durations = MeanDurations()
 
     public init(me: NodeID, settings: Settings, seed: UInt64) {
         self.me = me
@@ -357,9 +350,7 @@ public struct TaskOwner: Sendable {
         case .processing:
             break
         case .completed, .failed, .cancelled, .expired:
-            counters.ended += 1
-            if after == .completed, !record.spec.isWorkflow { counters.completed += 1 }
-            if record.isLetter { counters.failed += 1 }
+            meters.noteEnd(of: record)
             if let expires = record.expires { removeAlarm(at: expires, for: record.id, in: index) }
             keepEnd(of: record, in: index)
         }
