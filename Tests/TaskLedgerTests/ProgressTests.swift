@@ -34,7 +34,7 @@ import Testing
         #expect(shown.lease?.isStarted == true)
 
         bench.owner.neverGiven([first], timestamp: Sample.at)
-        #expect(bench.owner.progress.isEmpty)
+        #expect(bench.owner.leases.progress.isEmpty)
         let second = try Self.lease(&bench)
         // The first one is over, and what it says does not count.
         #expect(Self.note(&bench, first, 0.9, "[3]") == .stop(.lost))

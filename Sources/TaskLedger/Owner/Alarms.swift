@@ -21,7 +21,7 @@ extension TaskOwner {
 
     /// What was to be seen then is not any more. It stays if something else is.
     mutating func removeAlarm(at time: Instant, for id: TaskID, in index: Int) {
-        guard revoked[id] != time, workers[id]?.alarm != time else { return }
+        guard !leases.needsAlarm(at: time, for: id) else { return }
         if let record = ledgers[index].primary.state[id], !record.status.isFinal,
             record.expires == time || record.due == time
         {
@@ -46,7 +46,7 @@ extension TaskOwner {
                 rest -= 1
                 _ = ledgers[index].alarms.popFirst()
                 guard let record = ledgers[index].primary.state[alarm.id] else {
-                    revoked[alarm.id] = nil
+                    leases.revoked[alarm.id] = nil
                     continue
                 }
                 look(at: record, in: index, at: now, timestamp: timestamp)
@@ -66,13 +66,13 @@ extension TaskOwner {
             return
         }
         #endif
-        let hasRested = revoked[record.id].map { $0 <= now } ?? false
+        let hasRested = leases.revoked[record.id].map { $0 <= now } ?? false
         let isLate = record.expires.map { $0 <= now } ?? false
         if isLate, record.status == .pending || record.status == .scheduled || record.status == .blocked {
             self.record(.expired(record.id, at: timestamp), in: index, then: .ended(record.id))
         }
         // Only now: what rests was never counted as ready, so its end must not be taken for one that was.
-        if hasRested { revoked[record.id] = nil }
+        if hasRested { leases.revoked[record.id] = nil }
         guard ledgers[index].primary.state[record.id]?.status == record.status else { return }
         if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {
             ledgers[index].primary.becomeDue(record.id)

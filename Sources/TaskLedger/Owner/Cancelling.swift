@@ -44,7 +44,7 @@ extension TaskOwner {
             return .cancelled
         }
         if !record.isCancelRequested { self.record(.cancelRequested(id, at: timestamp), in: index) }
-        workers.call(id)
+        leases.workers.call(id)
         effects.append(
             .stop(AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token), at: lease.holder))
         return .requested

@@ -72,7 +72,7 @@ extension TaskOwner {
         if record.spec.isWorkflow || !isChange && isHeldByWorkflow(record.id, in: index) { return .inWorkflow }
         switch (wish, record.status) {
         case (.change(_, let delay), .pending), (.change(_, let delay), .scheduled), (.change(_, let delay), .blocked):
-            if revoked[record.id] != nil { return .unsettled }
+            if leases.revoked[record.id] != nil { return .unsettled }
             let due = delay.map { now + .milliseconds(Int64($0)) } ?? record.due
             if let due, let expires = record.expires, due >= expires { return .wouldExpire }
             return nil

@@ -49,7 +49,7 @@ extension TaskOwner {
         }
         // First, since it goes on when all else is over, and only somebody can end it.
         if limits.isPaused(record.spec.queue) { return .queuePaused }
-        if let until = revoked[record.id] { return .fence(until: until) }
+        if let until = leases.revoked[record.id] { return .fence(until: until) }
         if let index = index(of: record.id), let until = ledgers[index].restsUntil { return .fence(until: until) }
         if isPaused { return .ownerPaused }
         if let cause = gates.waitCause(of: record.spec.type) { return cause }

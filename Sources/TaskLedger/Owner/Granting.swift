@@ -94,13 +94,13 @@ extension TaskOwner {
 
     /// Nobody knows whether the grant arrived: the thief will be asked (rule R6).
     public mutating func grantFailed(_ attempts: [AttemptID]) {
-        for attempt in attempts where lease(of: attempt) != nil { doubtful[attempt.id] = attempt }
+        for attempt in attempts where lease(of: attempt) != nil { leases.doubtful[attempt.id] = attempt }
     }
 
     /// What to ask of whom.
     public func doubts() -> [(holder: NodeID, attempts: [AttemptID])] {
         var byHolder: [NodeID: [AttemptID]] = [:]
-        for attempt in doubtful.values {
+        for attempt in leases.doubtful.values {
             if let holder = lease(of: attempt)?.holder { byHolder[holder, default: []].append(attempt) }
         }
         return byHolder.sorted { $0.key < $1.key }.map { ($0.key, $0.value.sorted { $0.id < $1.id }) }
@@ -116,9 +116,9 @@ extension TaskOwner {
 
     /// The executor's answer to `askHolds`: those it does not hold were barred there, so they can be given to others.
     public mutating func holds(_ held: [AttemptID], not missing: [AttemptID], at now: Instant, timestamp: Timestamp) {
-        for attempt in held where doubtful[attempt.id] == attempt { doubtful[attempt.id] = nil }
+        for attempt in held { leases.endDoubt(about: attempt) }
         for attempt in missing {
-            if doubtful[attempt.id] == attempt { doubtful[attempt.id] = nil }
+            leases.endDoubt(about: attempt)
             guard let index = index(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
                 let lease = record.lease, lease.token == attempt.token
             else { continue }

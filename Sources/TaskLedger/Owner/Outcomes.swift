@@ -200,7 +200,7 @@ extension TaskOwner {
             return self.record(.interrupted(record.id, lease.token, isBlamed: isBlamed, at: timestamp), in: index)
         }
         #endif
-        doubtful[record.id] = nil
+        leases.doubtful[record.id] = nil
         slots.endSolitude(of: record.id)
         if record.isCancelRequested {
             self.record(.cancelled(record.id, at: timestamp), in: index, then: .ended(record.id))

@@ -23,7 +23,7 @@ extension TaskOwner {
         hear(from: attempt, at: now, timestamp: timestamp)
         if record.isCancelRequested { return .stop(.cancelled) }
         if let progress = news.progress {
-            self.progress[attempt.id] = (attempt, progress)
+            leases.progress[attempt.id] = (attempt, progress)
         }
         if let checkpoint = news.checkpoint {
             self.record(.saved(attempt.id, attempt.token, checkpoint), in: index)
@@ -33,7 +33,7 @@ extension TaskOwner {
 
     /// With how far its attempt is, if anybody has said that.
     public func withProgress(_ record: TaskRecord) -> TaskRecord {
-        guard let noted = progress[record.id], noted.attempt.token == record.lease?.token else { return record }
+        guard let noted = leases.progress[record.id], noted.attempt.token == record.lease?.token else { return record }
         var record = record
         record.progress = noted.progress
         return record

@@ -240,8 +240,6 @@ public struct TaskOwner: Sendable {
     var readyOf: [String: Int] = [:]  // Bound: queues with open tasks.
     var limits = QueueLimits()
     var meters = Meters()
-    /// Tasks whose lease was revoked, and until when the one that held it may still begin them.
-    var revoked: [TaskID: Instant] = [:]  // Bound: open tasks.
     var parents = ParentWaits()
     /// Workflows to be looked at, since something has happened to them.
     var stirred: Set<TaskID> = []  // Bound: workflows.
@@ -250,13 +248,8 @@ public struct TaskOwner: Sendable {
     var slots: Slots
     /// Nothing starts or is granted: the node is draining, or fenced.
     public var isPaused = false
-    /// Of workers, which are no nodes. See `Workers`.
-    var workers = WorkerWatches()
     var gates = TypeGates()
-    /// Of attempts that run. See `Progress`.
-    var progress: [TaskID: (attempt: AttemptID, progress: TaskProgress)] = [:]  // Bound: open tasks.
-    /// Leases that were inherited, or whose grant may not have arrived: their holders are asked.
-    var doubtful: [TaskID: AttemptID] = [:]  // Bound: open tasks.
+    var leases = Leases()
     var generator: SeededGenerator
     var ids: TaskIDGenerator
     /// Of tasks that have room, and are not submitted yet.
@@ -322,7 +315,7 @@ public struct TaskOwner: Sendable {
     /// What stands for a pending task in the ready queue. What is being leased was taken from there.
     private func queuedItem(_ id: TaskID, _ event: LedgerEvent, in index: Int) -> ReadyQueue.Item? {
         if case .leased = event { return nil }
-        guard revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
+        guard leases.revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
         return item(record, ledgers[index].primary.id)
     }
 
@@ -335,9 +328,7 @@ public struct TaskOwner: Sendable {
         if record.spec.workflow != nil, after != .processing { enroll(record, in: index) }
         if before == .pending { unqueue(record, in: index) }
         if before == .processing {
-            doubtful[record.id] = nil
-            if let alarm = workers.end(record.id) { removeAlarm(at: alarm, for: record.id, in: index) }
-            progress[record.id] = nil
+            if let alarm = leases.end(record.id) { removeAlarm(at: alarm, for: record.id, in: index) }
             limits.leaseEnded(of: record.spec.queue)
         }
         switch after {

@@ -48,7 +48,7 @@ extension TaskOwner {
     /// Whether nothing is under way here that would have to be looked after: no open task, no doubtful lease, nothing on
     /// its way to a replica, and no ledger that is to drain.
     public func isAtRest(isLinked: (NodeName) -> Bool) -> Bool {
-        doubtful.isEmpty && released.isEmpty && !isPassing && !limits.hasToTell && untold.isEmpty
+        leases.doubtful.isEmpty && released.isEmpty && !isPassing && !limits.hasToTell && untold.isEmpty
             && ledgers.allSatisfy { owned in
                 (owned.isHome || owned.isRemembered) && owned.moves.isEmpty && owned.unwrittenCount == 0
                     && owned.postponed.isEmpty

@@ -109,19 +109,21 @@ extension TaskOwner {
         let watch = WorkerWatches.Watch(
             lease: WorkerLease(attempt: attempt, holder: lease.holder), silence: .milliseconds(Int64(silence)),
             heardBy: now + .milliseconds(Int64(silence)), end: now + .milliseconds(Int64(spec.timeout)), desk: desk)
-        workers.begin(watch)
+        leases.workers.begin(watch)
         setAlarm(for: attempt)
     }
 
     private mutating func setAlarm(for attempt: AttemptID) {
-        guard let index = index(of: attempt.ledger), let change = workers.moveAlarm(of: attempt.id) else { return }
+        guard let index = index(of: attempt.ledger), let change = leases.workers.moveAlarm(of: attempt.id) else {
+            return
+        }
         if let old = change.from { removeAlarm(at: old, for: attempt.id, in: index) }
         setAlarm(at: change.to, for: attempt.id, in: index)
     }
 
     /// Without a call: the worker knows it.
     private mutating func stopWatching(_ id: TaskID, in index: Int) {
-        if let alarm = workers.remove(id) { removeAlarm(at: alarm, for: id, in: index) }
+        if let alarm = leases.workers.remove(id) { removeAlarm(at: alarm, for: id, in: index) }
     }
 
     /// A worker is there, and says what it has.
@@ -146,9 +148,9 @@ extension TaskOwner {
             #endif
             let silence = Duration.milliseconds(Int64(visit.silence))
             if visit.isFarewell {
-                workers.shorten(attempt.id, to: silence, at: now, desk: desk)
+                leases.workers.shorten(attempt.id, to: silence, at: now, desk: desk)
             } else {
-                workers.renew(attempt.id, for: silence, at: now, desk: desk)
+                leases.workers.renew(attempt.id, for: silence, at: now, desk: desk)
             }
             setAlarm(for: attempt)
             began([attempt], at: now, timestamp: timestamp)
@@ -160,8 +162,8 @@ extension TaskOwner {
 
     /// Its executor speaks of the attempt: so it has begun, and a worker is there.
     mutating func hear(from attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
-        if let silence = workers[attempt.id]?.silence {
-            workers.renew(attempt.id, for: silence, at: now, desk: nil)
+        if let silence = leases.workers[attempt.id]?.silence {
+            leases.workers.renew(attempt.id, for: silence, at: now, desk: nil)
             setAlarm(for: attempt)
         }
         began([attempt], at: now, timestamp: timestamp)
@@ -174,8 +176,8 @@ extension TaskOwner {
 
     private mutating func takeBackMissing(_ visit: WorkerVisit, timestamp: Timestamp) {
         let held = Set(visit.held.map(\.attempt))
-        for id in workers.tasks(of: visit.worker) {
-            guard let watch = workers[id], !held.contains(watch.lease.attempt),
+        for id in leases.workers.tasks(of: visit.worker) {
+            guard let watch = leases.workers[id], !held.contains(watch.lease.attempt),
                 let index = index(of: watch.lease.attempt.ledger), let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == watch.lease.attempt.token
             else { continue }
@@ -192,10 +194,10 @@ extension TaskOwner {
     }
 
     /// This node could not be asked for a while: no worker is silent for that.
-    public mutating func renewWorkers(at now: Instant) { workers.renewAll(at: now) }
+    public mutating func renewWorkers(at now: Instant) { leases.workers.renewAll(at: now) }
 
     /// Workers that are to ask again, by the node at which they were last.
-    public mutating func takeCalledWorkers() -> [(desk: NodeName, workers: [NodeName])] { workers.takeCalled() }
+    public mutating func takeCalledWorkers() -> [(desk: NodeName, workers: [NodeName])] { leases.workers.takeCalled() }
 
     /// Whether a worker of these types may find something.
     public func mayHaveReady(_ types: Set<String>) -> Bool { !isPaused && ready.mayHave(types) }
@@ -203,12 +205,12 @@ extension TaskOwner {
     static let timeoutType = "timeout"
 
     mutating func lookAtWorker(of record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
-        guard let watch = workers.takeAlarm(of: record.id, at: now), let lease = record.lease,
+        guard let watch = leases.workers.takeAlarm(of: record.id, at: now), let lease = record.lease,
             lease.token == watch.lease.attempt.token
         else { return }
         if isPaused {
             // Cut off, perhaps: the worker may be heard of elsewhere.
-            workers.postpone(record.id, to: now + Limits.pausedWorkers)
+            leases.workers.postpone(record.id, to: now + Limits.pausedWorkers)
             setAlarm(for: watch.lease.attempt)
         } else if now < watch.next {
             setAlarm(for: watch.lease.attempt)

@@ -23,10 +23,10 @@ extension TaskOwner {
                 cost += record.cost
                 if !record.status.isFinal { open += 1 }
                 if owned.passage?.isAhead(record) == true {
-                    if revoked[record.id] != nil { return "\(record.id) rests before it was reached" }
+                    if leases.revoked[record.id] != nil { return "\(record.id) rests before it was reached" }
                 } else if record.status == .pending {
-                    if revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
-                } else if revoked[record.id] != nil, !record.status.isFinal {
+                    if leases.revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
+                } else if leases.revoked[record.id] != nil, !record.status.isFinal {
                     return "\(record.id) rests as \(record.status)"
                 }
                 if record.status == .processing { leased.append(record.id) }
@@ -51,7 +51,7 @@ extension TaskOwner {
         }
         if pending != readyCount { return "readyCount is \(readyCount), counted \(pending)" }
         if let fault = readyFault() ?? gateFault() { return fault }
-        for attempt in doubtful.values where lease(of: attempt) == nil {
+        for attempt in leases.doubtful.values where lease(of: attempt) == nil {
             return "a doubt about \(attempt.id) has no lease"
         }
         return slots.reserved < 0 ? "\(slots.reserved) slots are reserved" : nil
@@ -80,9 +80,9 @@ extension TaskOwner {
         let alarms = Set(owned.alarms.map { "\($0.id) \($0.at)" })
         if alarms.count != owned.alarms.count { return "an alarm is set twice" }
         // Also of tasks that are forgotten meanwhile.
-        var reasons = Set(revoked.map { "\($0.key) \($0.value)" })
+        var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
         for record in owned.primary.state.tasks where owned.passage?.isAhead(record) != true {
-            var times = [workers[record.id]?.alarm]
+            var times = [leases.workers[record.id]?.alarm]
             if !record.status.isFinal { times += [record.expires, record.status == .scheduled ? record.due : nil] }
             for time in times.compactMap(\.self) { reasons.insert("\(record.id) \(time)") }
         }
@@ -123,7 +123,7 @@ extension TaskOwner {
 
     /// What should not be left when nothing goes on any more; a sentence about the first thing that is.
     func leftover(copies: Int) -> String? {
-        if !doubtful.isEmpty { return "doubts about \(doubtful.keys.sorted())" }
+        if !leases.doubtful.isEmpty { return "doubts about \(leases.doubtful.keys.sorted())" }
         if readyCount != 0 { return "\(readyCount) tasks are ready" }
         if slots.reserved != 0 { return "\(slots.reserved) slots are reserved" }
         if restingCount != 0 { return "\(restingCount) tasks rest" }

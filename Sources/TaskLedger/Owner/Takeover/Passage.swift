@@ -131,7 +131,11 @@ extension TaskOwner {
             #if PLANTED_BUGS
             if PlantedBug.isActive(.workerNotWatched), lease.silence != nil { return }
             #endif
-            if lease.silence == nil { doubtful[id] = attempt } else { watch(lease, of: attempt, record.spec, at: now) }
+            if lease.silence == nil {
+                leases.doubtful[id] = attempt
+            } else {
+                watch(lease, of: attempt, record.spec, at: now)
+            }
         case .blocked:
             parents.add(blocked: record)
         case .completed, .failed, .cancelled, .expired:

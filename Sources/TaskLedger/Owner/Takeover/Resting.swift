@@ -31,18 +31,18 @@ extension TaskOwner {
     }
 
     /// Whether a pending task has to wait for the end of a rest.
-    func rests(_ id: TaskID, in index: Int) -> Bool { ledgers[index].restsUntil != nil || revoked[id] != nil }
+    func rests(_ id: TaskID, in index: Int) -> Bool { ledgers[index].restsUntil != nil || leases.revoked[id] != nil }
 
     /// The task has become pending.
     mutating func queue(_ record: TaskRecord, in index: Int) {
-        guard revoked[record.id] == nil else { return }
+        guard leases.revoked[record.id] == nil else { return }
         ready.insert(item(record, ledgers[index].primary.id))
         countReady(1, of: record.spec.queue, in: index)
     }
 
     /// The task is not pending any more.
     mutating func unqueue(_ record: TaskRecord, in index: Int) {
-        if revoked[record.id] == nil { countReady(-1, of: record.spec.queue, in: index) }
+        if leases.revoked[record.id] == nil { countReady(-1, of: record.spec.queue, in: index) }
     }
 
     /// The ledger has left this node.
@@ -50,7 +50,7 @@ extension TaskOwner {
         if owned.restsUntil == nil {
             for (queue, count) in owned.readyOf.sorted(by: { $0.key < $1.key }) { countReady(-count, of: queue) }
         }
-        revoked = revoked.filter { owned.primary.state[$0.key] == nil }
+        leases.revoked = leases.revoked.filter { owned.primary.state[$0.key] == nil }
         let ledger = owned.primary.id
         ready.removeAll(of: ledger)
     }
@@ -68,7 +68,7 @@ extension TaskOwner {
 
     /// The node that held the task last may begin it up to `until`.
     mutating func rest(_ record: TaskRecord, _ until: Instant, in index: Int) {
-        let former = revoked.updateValue(until, forKey: record.id)
+        let former = leases.revoked.updateValue(until, forKey: record.id)
         if let former, former != until { removeAlarm(at: former, for: record.id, in: index) }
         setAlarm(at: until, for: record.id, in: index)
     }
@@ -106,7 +106,7 @@ extension TaskOwner {
     /// Tasks that rest in ledgers of this node, pending as they are.
     public var restingCount: Int {
         ledgers.reduce(0) { $0 + ($1.restsUntil == nil ? 0 : $1.readyOf.values.reduce(0, +)) }
-            + revoked.keys.count { task($0)?.status == .pending }
+            + leases.revoked.keys.count { task($0)?.status == .pending }
     }
 
     /// Nothing of the ledger starts before; nil: it does not rest, or this node does not serve it.

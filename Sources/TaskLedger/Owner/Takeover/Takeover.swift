@@ -183,9 +183,7 @@ extension TaskOwner {
         }
         unqueueAll(of: owned)
         if let id = slots.solitary, owned.primary.state.has(id) { slots.endSolitude(of: id) }
-        doubtful = doubtful.filter { $0.value.ledger != ledger }
-        workers.endAll(of: ledger)
-        progress = progress.filter { $0.value.attempt.ledger != ledger }
+        leases.endAll(of: ledger)
         gates.endAll(of: ledger, ready: &ready)
         return owned.primary.remains
     }
