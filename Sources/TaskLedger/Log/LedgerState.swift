@@ -79,6 +79,8 @@ public struct LedgerState: Sendable {
     /// Without taking the record out, which is large.
     func has(_ id: TaskID) -> Bool { tasks.has(id) }
 
+    func status(of id: TaskID) -> TaskStatus? { tasks.look(id) { $0.status } }
+
     /// In a stable order: ids ascend, so that two replicas walk their tasks alike.
     public var sortedIDs: [TaskID] { tasks.map(\.id) }
 
@@ -99,8 +101,8 @@ public struct LedgerState: Sendable {
             // Of a copy that is being made, the task that has ended may not be here yet.
             if !has(acceptance.id) { accept(acceptance) }
         case .forgotten(let id):
-            guard let record = tasks[id], record.status.isFinal else { return }
-            remove(record)
+            guard let record = tasks.remove(id, if: { $0.status.isFinal }) else { return }
+            uncount(record)
             remember(record)
         default:
             if let id = event.task { change(id, by: event) }
@@ -243,8 +245,8 @@ public struct LedgerState: Sendable {
 
     /// A record from a snapshot replaces what was known of its task.
     mutating func insert(_ record: TaskRecord) {
-        if let old = tasks[record.id] {
-            remove(old)
+        if let old = tasks.remove(record.id) {
+            uncount(old)
             if let key = old.spec.orderingKey, !old.status.isFinal { _ = lanes.leave(old.id, key) }
         }
         if let key = record.spec.orderingKey, !record.status.isFinal {
@@ -254,12 +256,11 @@ public struct LedgerState: Sendable {
     }
 
     private mutating func add(_ record: TaskRecord) {
-        tasks.insert(record)
+        tasks.add(record)
         recount(record.id, TaskNames(record), from: nil, to: TaskWeight(record))
     }
 
-    private mutating func remove(_ record: TaskRecord) {
-        tasks.remove(record.id)
+    private mutating func uncount(_ record: TaskRecord) {
         recount(record.id, TaskNames(record), from: TaskWeight(record), to: nil)
         // A queue that nobody uses any more is forgotten, or names chosen by clients would pile up.
         if depth[record.spec.queue]?.allSatisfy({ $0 == 0 }) == true { depth[record.spec.queue] = nil }

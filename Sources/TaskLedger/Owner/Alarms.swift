@@ -73,7 +73,7 @@ extension TaskOwner {
         }
         // Only now: what rests was never counted as ready, so its end must not be taken for one that was.
         if hasRested { leases.revoked[record.id] = nil }
-        guard ledgers[index].primary.state[record.id]?.status == record.status else { return }
+        guard ledgers[index].primary.state.status(of: record.id) == record.status else { return }
         if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {
             ledgers[index].primary.becomeDue(record.id)
             if let due = ledgers[index].primary.state[record.id] { queue(due, in: index) }

@@ -57,15 +57,15 @@ extension TaskOwner {
     /// Notes at the task that has ended that its delivery is made.
     mutating func make(_ delivery: Acceptance, of id: TaskID, in index: Int) {
         reach(delivery.id, in: index)
-        let before = ledgers[index].primary.state[delivery.id]?.status
+        let before = ledgers[index].primary.state.status(of: delivery.id)
         record(.calledBack(id, delivery), in: index)
         guard let made = ledgers[index].primary.state[delivery.id] else { return }
         settle(made, was: before, in: index)
     }
 
     /// Whether the record of a task that has ended has to stay, since something is still to be done by it.
-    func isHeld(_ id: TaskID, in index: Int) -> Bool {
-        isHeldByWorkflow(id, in: index) || ledgers[index].primary.state[id]?.owesCallback == true
+    func isHeld(_ record: TaskRecord, in index: Int) -> Bool {
+        isHeldByWorkflow(record, in: index) || record.owesCallback
     }
 }
 

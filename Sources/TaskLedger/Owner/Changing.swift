@@ -69,7 +69,7 @@ extension TaskOwner {
     ) -> WishDecision? {
         guard isTellable(record), !record.owesCallback else { return .unsettled }
         let isChange = if case .change = wish { true } else { false }
-        if record.spec.isWorkflow || !isChange && isHeldByWorkflow(record.id, in: index) { return .inWorkflow }
+        if record.spec.isWorkflow || !isChange && isHeldByWorkflow(record, in: index) { return .inWorkflow }
         switch (wish, record.status) {
         case (.change(_, let delay), .pending), (.change(_, let delay), .scheduled), (.change(_, let delay), .blocked):
             if leases.revoked[record.id] != nil { return .unsettled }

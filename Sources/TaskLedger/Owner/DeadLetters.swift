@@ -101,7 +101,7 @@ extension TaskOwner {
                 guard let record = ledgers[index].primary.state[letter.id], fits(record) else { continue }
                 let isPossible =
                     isTellable(record) && !ledgers[index].primary.isCongested && (isPurge || room > 0)
-                    && !isHeld(letter.id, in: index)
+                    && !isHeld(record, in: index)
                 sweep.count(isDone: isPossible)
                 guard isPossible else { continue }
                 if isPurge { forgetLetter(record, in: index) } else { retry(record, in: index, at: now, timestamp) }

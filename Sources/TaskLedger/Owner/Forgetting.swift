@@ -69,8 +69,7 @@ extension TaskOwner {
     ///
     /// - Parameter token: of the outcome that it holds: there may be a later one by now.
     public mutating func archived(_ id: TaskID, under token: Token) {
-        guard let index = index(of: id), let record = ledgers[index].primary.state[id], record.status.isFinal,
-            record.resultToken == token
+        guard let (index, record) = find(id, { $0 }), record.status.isFinal, record.resultToken == token
         else { return }
         if record.spec.isWorkflow {
             ledgers[index].storedWorkflows.insert(id)
@@ -85,7 +84,7 @@ extension TaskOwner {
         #else
         let staysApart = true
         #endif
-        if staysApart, let workflow = record.spec.workflow?.workflow, isHeldByWorkflow(id, in: index) {
+        if staysApart, let workflow = record.spec.workflow?.workflow, isHeldByWorkflow(record, in: index) {
             ledgers[index].apart[workflow, default: []].append(id)
         } else {
             mayGo(record, in: index)
@@ -135,7 +134,8 @@ extension TaskOwner {
         {
             rest -= 1
             let oldest = ledgers[index].unwritten[place]
-            if isHeld(oldest, in: index) || uncommittedEnds.contains(oldest) {
+            let stays = ledgers[index].primary.state.tasks.look(oldest) { isHeld($0, in: index) }
+            if stays == true || uncommittedEnds.contains(oldest) {
                 ledgers[index].lastUnwrittenKept = oldest
             } else {
                 ledgers[index].unwritten.remove(at: place)
@@ -154,12 +154,15 @@ extension TaskOwner {
 
     /// False: it has to stay for now.
     private mutating func letGo(of id: TaskID, in index: Int) -> Bool {
+        let found = ledgers[index].primary.state.tasks.look(id) {
+            (isOutcome: $0.status.isFinal && !$0.isLetter, isHeld: isHeld($0, in: index))
+        }
         // It may be gone for another reason, or be run again.
-        guard let record = ledgers[index].primary.state[id], record.status.isFinal, !record.isLetter else {
+        guard let found, found.isOutcome else {
             ledgers[index].archivedFiles.remove(id)
             return true
         }
-        if isHeld(id, in: index) { return false }
+        if found.isHeld { return false }
         if !settings.hasRegistry { meters.counters.outcomesCut += 1 }
         self.record(.forgotten(id), in: index)
         return true
@@ -207,7 +210,7 @@ extension TaskOwner {
                 ledgers[index].sweptOutcomes = position + 1
                 let id = ledgers[index].archived[position]
                 guard let record = ledgers[index].primary.state[id], record.status.isFinal, !record.isLetter,
-                    let end = record.finishedAt, !isHeld(id, in: index),
+                    let end = record.finishedAt, !isHeld(record, in: index),
                     wallClock.milliseconds - end.milliseconds > Int64(clamping: record.spec.resultTTL)
                 else { continue }
                 self.record(.forgotten(id), in: index)

@@ -108,7 +108,8 @@ extension TaskOwner {
 
     /// The lease of an attempt, if it is still the current one.
     func lease(of attempt: AttemptID) -> Lease? {
-        guard let index = index(of: attempt.ledger), let lease = ledgers[index].primary.state[attempt.id]?.lease,
+        guard let index = index(of: attempt.ledger),
+            let lease = ledgers[index].primary.state.tasks.look(attempt.id, { $0.lease }) ?? nil,
             lease.token == attempt.token
         else { return nil }
         return lease

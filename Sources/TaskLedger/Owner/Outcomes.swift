@@ -75,11 +75,7 @@ extension TaskOwner {
             case .stopped, .released: break
             }
         }
-        defer {
-            if ledgers[index].primary.state[attempt.id]?.status.isFinal == true {
-                meters.noteCompletion(in: record.spec.queue, at: now)
-            }
-        }
+        let (queue, type) = (record.spec.queue, record.spec.type)
         let settle = Action.settle(attempt, executor)
         guard attempt.token.run == record.run else {
             // An earlier run has its outcome, or this one would not have begun.
@@ -92,13 +88,21 @@ extension TaskOwner {
                 effects.append(
                     .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
             }
+            let end = endTime(of: record, in: index, timestamp)
+            // A copy that outlives the change would make the ledger allocate the record's parts anew.
+            _ = consume record
             self.record(
-                .completed(
-                    attempt.id, attempt.token, result: result, by: executor.name,
-                    at: endTime(of: record, in: index, timestamp)), in: index, then: .ended(attempt.id))
-            gates.noteEnd(of: record.spec.type, hasFailed: false, at: now, ready: &ready)
+                .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), in: index,
+                then: .ended(attempt.id))
+            gates.noteEnd(of: type, hasFailed: false, at: now, ready: &ready)
+            meters.noteCompletion(in: queue, at: now)
             ledgers[index].primary.whenCommitted(settle)
             return
+        }
+        defer {
+            if ledgers[index].primary.state.status(of: attempt.id)?.isFinal == true {
+                meters.noteCompletion(in: queue, at: now)
+            }
         }
         #if PLANTED_BUGS
         if PlantedBug.isActive(.staleTokenAccepted), let lease = record.lease,

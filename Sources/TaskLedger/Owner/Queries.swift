@@ -2,9 +2,7 @@ public import ApusPrimitives
 
 /// Reading what this node owns.
 extension TaskOwner {
-    public func task(_ id: TaskID) -> TaskRecord? {
-        index(of: id).flatMap { ledgers[$0].primary.state[id] }
-    }
+    public func task(_ id: TaskID) -> TaskRecord? { find(id) { $0 }?.value }
 
     /// See `LedgerState`.
     public func begun(by holder: NodeID) -> [TaskSpec] { ledgers.flatMap { $0.primary.state.begun(by: holder) } }
@@ -13,9 +11,7 @@ extension TaskOwner {
     public func hasForgotten(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.forgotten[id] != nil } }
 
     /// Which ledger of this node has the task.
-    public func ledger(of id: TaskID) -> LedgerID? {
-        index(of: id).flatMap { ledgers[$0].primary.state.has(id) ? ledgers[$0].primary.id : nil }
-    }
+    public func ledger(of id: TaskID) -> LedgerID? { index(of: id).map { ledgers[$0].primary.id } }
 
     /// Whether what is known of the task may be told: an outcome only once it is committed (rule R5).
     public func isTellable(_ record: TaskRecord) -> Bool {

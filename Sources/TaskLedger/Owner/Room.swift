@@ -24,9 +24,9 @@ extension TaskOwner {
     /// About how many bytes take what is held.
     public var heldBytes: Int {
         ledgers.reduce(0) { total, owned in
-            let state = owned.primary.state
-            return total + state.openCost + max(0, state.outcomeCost - settings.retention.outcomeBytes)
-                + max(0, state.letterCost - settings.retention.deadLetterBytes)
+            total + owned.primary.state.openCost
+                + max(0, owned.primary.state.outcomeCost - settings.retention.outcomeBytes)
+                + max(0, owned.primary.state.letterCost - settings.retention.deadLetterBytes)
         }
     }
 

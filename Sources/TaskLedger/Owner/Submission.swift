@@ -79,7 +79,7 @@ extension TaskOwner {
     }
 
     /// The ledger into which this node accepts tasks.
-    public var home: LedgerID? { ledgers.first(where: \.isHome)?.primary.id }
+    public var home: LedgerID? { ledgers.firstIndex(where: \.isHome).map { ledgers[$0].primary.id } }
 
     /// Ids for tasks that another node's ledger is to accept.
     public mutating func makeIDs(for ledger: LedgerID, count: Int, microseconds: UInt64) -> [TaskID] {
@@ -93,8 +93,5 @@ extension TaskOwner {
     }
 
     /// The nodes that hold what was submitted, and whether these are as many as the view wants.
-    public func holders() -> [NodeName] {
-        guard let home = ledgers.first(where: \.isHome) else { return [] }
-        return [me.name] + home.primary.backups.map(\.name)
-    }
+    public func holders() -> [NodeName] { home.map { holders(of: $0) } ?? [] }
 }

@@ -277,36 +277,45 @@ public struct TaskOwner: Sendable {
     func index(of ledger: LedgerID) -> Int? { ledgers.firstIndex { $0.primary.id == ledger } }
 
     /// Which of this node's ledgers has the task.
-    func index(of id: TaskID) -> Int? {
+    func index(of id: TaskID) -> Int? { find(id) { _ in () }?.index }
+
+    /// The ledger that has the task, and what is read of its record, by one search.
+    @inline(__always)
+    func find<Value>(_ id: TaskID, _ read: (TaskRecord) -> Value) -> (index: Int, value: Value)? {
         let tag = id.ledgerTag
         let guess = ledgers.firstIndex { TaskID.tag(of: $0.primary.id) == tag }
-        if let guess, ledgers[guess].primary.state.has(id) { return guess }
-        return ledgers.firstIndex { $0.primary.state.has(id) }
+        if let guess, let value = ledgers[guess].primary.state.tasks.look(id, read) { return (guess, value) }
+        for index in ledgers.indices where index != guess {
+            if let value = ledgers[index].primary.state.tasks.look(id, read) { return (index, value) }
+        }
+        return nil
     }
 
     /// Records an event, and keeps what is derived from the states of tasks: the ready queue, alarms, counters.
     mutating func record(_ event: LedgerEvent, in index: Int, then action: Action? = nil) {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
         reach(id, in: index)
-        let (before, due) = ledgers[index].primary.state[id].map { ($0.status, $0.due) } ?? (nil, nil)
-        if case .forgotten = event { leaveWorkflow(id, in: index) }
-        let freesHolders = freesHolders(event, in: index)
+        let before = ledgers[index].primary.state.tasks.look(id) {
+            (status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow)
+        }
+        if case .forgotten = event, let root = before?.root { leaveWorkflow(id, root: root, in: index) }
         let wasDetached = ledgers[index].primary.state.detached.contains(id)
-        let queued = before == .pending ? queuedItem(id, event, in: index) : nil
+        let queued = before?.status == .pending ? queuedItem(id, event, in: index) : nil
         ledgers[index].primary.append(event)
-        if let queued, ledgers[index].primary.state[id]?.status != .pending {
+        if let queued, ledgers[index].primary.state.status(of: id) != .pending {
             ready.remove(queued)
         }
         if let action { whenTellable(action, in: index) }
         let isDetached = ledgers[index].primary.state.detached.contains(id)
         if wasDetached || isDetached { detachedChanges += 1 }
         if wasDetached, !isDetached { ledgers[index].archivedFiles.remove(id) }
-        if freesHolders { unsettle(id, in: index) }
+        if freesHolders(event, wasDetached: wasDetached) { unsettle(id, in: index) }
         if case .ended(let id) = action { uncommittedEnds.insert(id) }
+        if case .forgotten = event { return }
         guard let record = ledgers[index].primary.state[id] else { return }
-        if let due, due != record.due { removeAlarm(at: due, for: id, in: index) }
+        if let due = before?.due, due != record.due { removeAlarm(at: due, for: id, in: index) }
         let released = ledgers[index].primary.state.released
-        settle(record, was: before, in: index)
+        settle(record, was: before?.status, in: index)
         if let released, let next = ledgers[index].primary.state[released], !isAhead(next, in: index) {
             settle(next, was: .blocked, in: index)
         }

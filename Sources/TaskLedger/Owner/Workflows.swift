@@ -46,7 +46,7 @@ extension TaskOwner {
     /// Accepts a workflow, its root first: all of it or nothing.
     mutating func acceptTogether(_ acceptances: [Acceptance], in index: Int) {
         for acceptance in acceptances { reach(acceptance.id, in: index) }
-        let known = acceptances.map { ledgers[index].primary.state[$0.id]?.status }
+        let known = acceptances.map { ledgers[index].primary.state.status(of: $0.id) }
         ledgers[index].primary.append(.acceptedTogether(acceptances))
         for (acceptance, before) in zip(acceptances, known) {
             guard let record = ledgers[index].primary.state[acceptance.id] else { continue }
@@ -55,7 +55,7 @@ extension TaskOwner {
     }
 
     func isOpenWorkflow(_ root: TaskID, in index: Int) -> Bool {
-        ledgers[index].primary.state[root].map { !$0.status.isFinal } ?? false
+        ledgers[index].primary.state.status(of: root)?.isFinal == false
     }
 
     /// A task of a workflow came, or changed its status.
@@ -81,15 +81,14 @@ extension TaskOwner {
         }
     }
 
-    mutating func leaveWorkflow(_ id: TaskID, in index: Int) {
-        guard let part = ledgers[index].primary.state[id]?.spec.workflow else { return }
-        if part.workflow == id {
+    mutating func leaveWorkflow(_ id: TaskID, root: TaskID, in index: Int) {
+        if root == id {
             ledgers[index].workflows[id] = nil
             ledgers[index].storedWorkflows.remove(id)
             letGoOfSteps(of: id, in: index)
         } else {
-            ledgers[index].workflows[part.workflow]?.members.remove(id)
-            ledgers[index].workflows[part.workflow]?.open.remove(id)
+            ledgers[index].workflows[root]?.members.remove(id)
+            ledgers[index].workflows[root]?.open.remove(id)
         }
     }
 
@@ -119,11 +118,11 @@ extension TaskOwner {
     }
 
     /// Whether the record has to stay, since a workflow is looked at by it.
-    func isHeldByWorkflow(_ id: TaskID, in index: Int) -> Bool {
-        guard let part = ledgers[index].primary.state[id]?.spec.workflow, part.workflow != id,
-            let root = ledgers[index].primary.state[part.workflow]
+    func isHeldByWorkflow(_ record: TaskRecord, in index: Int) -> Bool {
+        guard let part = record.spec.workflow, part.workflow != record.id,
+            let status = ledgers[index].primary.state.status(of: part.workflow)
         else { return false }
-        return !root.status.isFinal || settings.hasRegistry && !ledgers[index].storedWorkflows.contains(part.workflow)
+        return !status.isFinal || settings.hasRegistry && !ledgers[index].storedWorkflows.contains(part.workflow)
     }
 
     /// What is known of a workflow; nil: this node does not own it, or does not know all of its tasks yet.

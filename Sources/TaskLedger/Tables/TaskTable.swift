@@ -20,13 +20,20 @@ public struct TaskTable: Sequence, Sendable {
         return records.place(after: id).map { records[$0] }
     }
 
-    /// Puts it in the place of what was known of the task.
-    mutating func insert(_ record: TaskRecord) {
-        if let place = records.place(of: record.id) { records[place] = record } else { records.insert(record) }
+    /// The task is not here yet: its caller has looked.
+    mutating func add(_ record: TaskRecord) { records.insert(record) }
+
+    /// Nil: there is no such task, or it stays.
+    mutating func remove(_ id: TaskID, if goes: (TaskRecord) -> Bool = { _ in true }) -> TaskRecord? {
+        guard let place = records.place(of: id), goes(records[place]) else { return nil }
+        return records.remove(at: place)
     }
 
-    mutating func remove(_ id: TaskID) {
-        records.remove(id)
+    /// Reads some fields in place: a copy of a record counts a reference to each of its parts. Nil: there is no such task.
+    @inline(__always)
+    func look<Result>(_ id: TaskID, _ read: (TaskRecord) -> Result) -> Result? {
+        guard let place = records.place(of: id) else { return nil }
+        return read(records[place])
     }
 
     /// In place: a record is not copied to be changed. Nil: there is no such task.

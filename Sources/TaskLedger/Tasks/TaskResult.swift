@@ -134,10 +134,10 @@ extension TaskOwner {
     }
 
     /// Whether somebody may stop to keep a result by this event.
-    func freesHolders(_ event: LedgerEvent, in index: Int) -> Bool {
+    func freesHolders(_ event: LedgerEvent, wasDetached: Bool) -> Bool {
         switch event {
         case .resultMoved: true
-        case .forgotten(let id): ledgers[index].primary.state[id]?.result?.detached != nil
+        case .forgotten: wasDetached
         default: false
         }
     }

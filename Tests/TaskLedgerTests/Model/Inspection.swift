@@ -64,7 +64,9 @@ extension TaskOwner {
         guard letters.isSubset(of: known) else { return "\(letters.subtracting(known)) are no dead letters" }
         var kept = Set(owned.unwritten).union(owned.archived).union(letters)
         for (root, steps) in owned.apart {
-            guard let index = index(of: owned.primary.id), steps.allSatisfy({ isHeldByWorkflow($0, in: index) }) else {
+            guard let index = index(of: owned.primary.id),
+                steps.allSatisfy({ owned.primary.state[$0].map { isHeldByWorkflow($0, in: index) } == true })
+            else {
                 return "steps of \(root) stay apart, and it does not need them"
             }
             kept.formUnion(steps)
