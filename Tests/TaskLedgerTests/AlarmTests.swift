@@ -15,7 +15,7 @@ import Testing
     private static func alarms(_ bench: OwnerBench) -> [Instant] { bench.owner.ledgers.flatMap { $0.alarms.map(\.at) } }
 
     @Test func theEndOfATaskRemovesThatOfItsExpiry() throws {
-        var bench = OwnerBench(slots: 3)
+        let bench = OwnerBench(slots: 3)
         let ids = try bench.submit(Self.spec(), Self.spec(), Self.spec())
         let starts = bench.turn().starts
         #expect(Self.alarms(bench).count == 3)
@@ -30,7 +30,7 @@ import Testing
     }
 
     @Test func aDelayThatIsNoneAnyMoreHasNone() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let ids = try bench.submit(Self.spec(expiry: nil, delay: 1000), Self.spec(expiry: nil, delay: 2000))
         #expect(bench.carryOut(.change(priority: nil, delay: 5000), for: ids[0]) == .done)
         #expect(Self.alarms(bench) == [2000, 5000].map { bench.now + .milliseconds($0) })
@@ -44,7 +44,7 @@ import Testing
 
     /// Each attempt that is given back would add one.
     @Test func attemptsAddNone() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try bench.submit(Self.spec(retries: 9))[0]
         for _ in 0..<5 {
             bench.owner.slotsFree(1)
@@ -58,7 +58,7 @@ import Testing
     }
 
     @Test func theyLeaveWithTheirLedger() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         _ = try bench.submit(Self.spec(delay: 1000))
         #expect(bench.owner.nextAlarm != nil)
         bench.stepDown()

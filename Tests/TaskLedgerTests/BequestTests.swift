@@ -44,7 +44,7 @@ import Testing
     }
 
     @Test(arguments: [1, 3, 100]) func allOfItIsAdoptedOnceAsItWas(perStep: Int) {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         for _ in 0..<2 {
             for tail in Self.tails(of: Self.copy(), tasks: perStep) {
                 bench.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
@@ -71,16 +71,16 @@ import Testing
             _ = copy.append(.accepted(acceptance), in: Term(1))
         }
         let tails = Self.tails(of: copy, tasks: 100)
-        var first = OwnerBench()
+        let first = OwnerBench()
         first.install(view: 2, shards: KeyedSubmissionTests.allShards)
         for tail in tails {
             first.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: first.now, effects: &first.effects)
         }
         #expect(first.owner.openCount == 40)
-        let keys = try #require(first.owner.copy(of: Sample.ledger)).state.keys
+        let keys = try #require(first.copy(of: Sample.ledger)).state.keys
         for record in copy.state.tasks {
             let shard = Bequest.shard(of: record.id, record.spec)
-            var second = OwnerBench()
+            let second = OwnerBench()
             second.install(view: 2, shards: KeyedSubmissionTests.allShards)
             let moved = keys.all(of: shard).filter { $0.name != record.spec.keyName }
             second.owner.adopt(
@@ -106,13 +106,13 @@ import Testing
         }
         let (forgotten, known, missed, later) = (task(at: 1), task(at: 2), task(at: 5), task(at: 9))
         let tail = [forgotten, missed].map { LedgerEntry(place: Sample.place(1, 9), event: accepted($0)) }
-        func offer(to bench: inout OwnerBench) {
+        func offer(to bench: OwnerBench) {
             bench.owner.adopt(
                 tail, into: Sample.ledger, from: (Sample.ledger, Sample.at), at: bench.now, effects: &bench.effects)
         }
         var copy = LedgerCopy(id: Sample.ledger)
         _ = copy.append(accepted(known), in: Term(1))
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         bench.install(view: 20_000, term: 20_000, copy: copy)
         // A restart from a snapshot, which has only the newest id of what is forgotten.
@@ -120,7 +120,7 @@ import Testing
         copy = try #require(deposed)
         copy.forgot(upTo: later)
         bench.install(view: 20_001, term: 20_001, copy: copy)
-        offer(to: &bench)
+        offer(to: bench)
         #expect(bench.status(missed) == .pending && bench.status(known) == .pending)
         #expect(bench.status(forgotten) == nil)
 
@@ -133,7 +133,7 @@ import Testing
         }
         bare.forgot(upTo: later)
         bench.install(view: 20_002, term: 20_002, copy: bare)
-        offer(to: &bench)
+        offer(to: bench)
         #expect(bench.owner.openCount == 0, "it would run twice")
     }
 
@@ -150,7 +150,7 @@ import Testing
 
     /// Its client was told to ask again, and may have another task under the key by now.
     @Test(arguments: [1, 100]) func aTaskWithAKeyThatWasNeverCommittedStaysBehind(perStep: Int) throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         _ = try bench.submitKeyed(Self.keyed("a"), id: Sample.task(1))
         bench.collect()
         bench.install(view: 3, backups: [Sample.replica("b")], shards: KeyedSubmissionTests.allShards)
@@ -197,7 +197,7 @@ import Testing
         _ = copy.append(
             .completed(Sample.task(2), token, result: .inline([7]), by: Sample.thief.name, at: Sample.at), in: Term(1))
 
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         let role = LedgerRole(
             ledger: ledger, term: Term(2), backups: [], isHome: true, shards: KeyedSubmissionTests.allShards)
@@ -216,7 +216,7 @@ import Testing
             bench.owner.adopt(tail, into: ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
         }
         #expect(bench.status(Sample.task(25)) == .pending && bench.status(Sample.task(5)) == nil, "nobody was told")
-        let failure = try #require(bench.owner.task(Sample.task(1))?.failure)
+        let failure = try #require(bench.task(Sample.task(1))?.failure)
         #expect(failure.type == "replaced" && failure.message.contains("\(Sample.task(21))"))
         #expect(bench.owner.task(Sample.task(2))?.result == .inline([7]), "it has ended, and somebody may ask how")
         #expect(bench.status(Sample.task(3)) == .pending, "there is no other one")
@@ -231,7 +231,7 @@ import Testing
 
     /// The key was free again when the lost ledger accepted its task.
     @Test func anEarlierTaskUnderTheKeyIsNoOtherOne() throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         _ = try bench.submitKeyed(KeyedSubmissionTests.spec(key: "a", window: 1000), id: Sample.task(1))
         bench.now += .seconds(5)
         var copy = LedgerCopy(id: Self.other)
@@ -256,7 +256,7 @@ import Testing
             guard attempt < 4 else { break }
             _ = copy.append(.interrupted(Sample.task(1), token, isBlamed: true, at: Sample.at), in: Term(1))
         }
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         for tail in Self.tails(of: copy, tasks: 9) {
             bench.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
         }
@@ -286,7 +286,7 @@ import Testing
         while !bequest.isDone { items += bequest.next(of: copy, tasks: 500, within: .unlimited, at: Sample.at) }
         #expect(items.map(\.events.count) == [119, 1], "the workflow with 118 ends, and one end by itself")
         #expect(items[0].events.reduce(0) { $0 + $1.cost } < Limits.frameBytes * 3 / 4)
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let tail = items[0].events.map { LedgerEntry(place: copy.last, event: $0) }
         bench.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
         #expect(bench.status(Sample.task(11)) == .pending)
@@ -311,7 +311,7 @@ import Testing
         _ = copy.append(
             .completed(Sample.task(11), token, result: .inline([1]), by: Sample.thief.name, at: Sample.at), in: Term(1))
         _ = copy.append(.workflowEnded(Sample.task(20), .completed, nil, at: Sample.at), in: Term(1))
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         for tail in Self.tails(of: copy, tasks: 2) {
             bench.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
         }
@@ -320,20 +320,20 @@ import Testing
     }
 
     @Test(arguments: [false, true]) func whoWasToldOfAnEndIsNotToldAgain(isDelivered: Bool) throws {
-        var before = OwnerBench(slots: 8)
+        let before = OwnerBench(slots: 8)
         let id = try #require(try before.submit(CallbackTests.spec()).first)
-        before.report(try #require(CallbackTests.turn(&before).first).attempt, .completed(.inline([49])))
-        CallbackTests.turn(&before)
-        let delivery = try #require(CallbackTests.turn(&before).first)
+        before.report(try #require(CallbackTests.turn(before).first).attempt, .completed(.inline([49])))
+        CallbackTests.turn(before)
+        let delivery = try #require(CallbackTests.turn(before).first)
         if isDelivered { before.report(delivery.attempt, .completed(.inline([49]))) }
-        let copy = try #require(before.owner.copy(of: Sample.ledger))
-        var bench = OwnerBench(slots: 8)
+        let copy = try #require(before.copy(of: Sample.ledger))
+        let bench = OwnerBench(slots: 8)
         let tails = Self.tails(of: copy, tasks: 1)
         #expect(tails.count == 1, "the delivery goes with its task")
         for tail in tails {
             bench.owner.adopt(tail, into: Sample.ledger, from: Self.origin, at: bench.now, effects: &bench.effects)
         }
-        let starts = (CallbackTests.turn(&bench) + CallbackTests.turn(&bench)).map(\.attempt.id)
+        let starts = (CallbackTests.turn(bench) + CallbackTests.turn(bench)).map(\.attempt.id)
         #expect(starts == (isDelivered ? [] : [delivery.attempt.id]))
         #expect(CallbackTests.deliveries(bench).map(\.id) == [delivery.attempt.id])
         #expect(bench.owner.task(id)?.isCalledBack == true && bench.owner.derivedFault() == nil)
@@ -343,7 +343,7 @@ import Testing
     @Test func tasksGoOnlyToThoseWhoServeThem() throws {
         var settings = TaskOwner.Settings(slots: 2)
         settings.taskTypes = ["a"]
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         bench.install()
         for type in ["c", "b", "a", "b", "c", "a"] { _ = try bench.submit(TaskSpec(type: type)) }

@@ -21,7 +21,7 @@ import Testing
     }
 
     /// A turn of the node.
-    @discardableResult static func turn(_ bench: inout OwnerBench) -> [Assignment] {
+    @discardableResult static func turn(_ bench: OwnerBench) -> [Assignment] {
         bench.owner.callBack(at: bench.now)
         bench.owner.slotsFree(8)
         return bench.turn().starts
@@ -32,7 +32,7 @@ import Testing
     enum Ending: CaseIterable { case completed, failed, cancelled, cancelledWhileRunning, expired, poisoned }
 
     @Test(arguments: Ending.allCases) func everyEndIsToldOnce(ending: Ending) throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         var spec = Self.spec()
         if ending == .expired { spec.expiry = 10 }
         let id = try #require(try bench.submit(spec).first)
@@ -76,7 +76,7 @@ import Testing
         #expect(bench.status(id) == status)
         #expect(Self.deliveries(bench).isEmpty, "nothing before the end is committed")
         bench.collect()
-        let starts = Self.turn(&bench)
+        let starts = Self.turn(bench)
         let delivery = try #require(Self.deliveries(bench).first)
         #expect(starts.map(\.id) == [delivery.id])
         #expect(delivery.id == bench.owner.task(id)?.deliveryID)
@@ -89,18 +89,18 @@ import Testing
         bench.report(try #require(starts.first).attempt, .completed(.inline(Array("1".utf8))))
         for _ in 0..<3 {
             bench.collect()
-            Self.turn(&bench)
+            Self.turn(bench)
         }
         #expect(Self.deliveries(bench).count == 1)
-        #expect(!bench.owner.owesCallbacks)
+        #expect(bench.owner.owesCallbacks == false)
     }
 
     @Test func whatIsTold() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try #require(try bench.submit(Self.spec()).first)
         bench.report(try #require(bench.turn().starts.first).attempt, .completed(.inline(Array("{\"n\":1.50}".utf8))))
         bench.collect()
-        Self.turn(&bench)
+        Self.turn(bench)
         let made = id.createdAt.rfc3339
         let message = """
             {"url":"https://example.com/done?x=\\"1\\"","message":{"type":"task.completed",\
@@ -113,7 +113,7 @@ import Testing
     }
 
     @Test func anErrorIsToldAndAResultThatIsTooLargeIsNot() throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         _ = try bench.submit(Self.spec(), Self.spec(), Self.spec())
         let starts = bench.turn().starts
         let result = Array(repeating: UInt8(ascii: "1"), count: Limits.toldResultBytes)
@@ -121,7 +121,7 @@ import Testing
         bench.report(starts[1].attempt, .completed(.inline(result)))
         bench.report(starts[2].attempt, .completed(.inline(result + [UInt8(ascii: "1")])))
         bench.collect()
-        Self.turn(&bench)
+        Self.turn(bench)
         let told = Self.deliveries(bench).map { Self.payload($0) }
         let failed = try #require(told.first { $0.contains("task.failed") })
         #expect(failed.hasSuffix("\"error\":{\"type\":\"e\",\"message\":\"m\",\"retryable\":false}}}}"))
@@ -130,24 +130,24 @@ import Testing
     }
 
     @Test func aRetryOfAnAttemptIsNoEndAndANewRunIsToldAgain() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try #require(try bench.submit(Self.spec(retries: 1)).first)
         bench.report(try #require(bench.turn().starts.first).attempt, .failed(Sample.failure))
         bench.collect()
-        Self.turn(&bench)
+        Self.turn(bench)
         #expect(Self.deliveries(bench).isEmpty)
         bench.wake()
         bench.report(try #require(bench.turn().starts.first).attempt, .failed(Sample.failure))
         #expect(bench.carryOut(.retry, for: id) == .unsettled, "its end is not committed")
         bench.collect()
         #expect(bench.carryOut(.retry, for: id) == .unsettled, "nobody is told yet")
-        let first = try #require(Self.turn(&bench).first)
+        let first = try #require(Self.turn(bench).first)
         bench.report(first.attempt, .completed([0x31]))
         #expect(bench.carryOut(.retry, for: id) == .done)
         #expect(bench.owner.task(id)?.isCalledBack == false && bench.owner.task(id)?.deliveryID == nil)
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([0x31]))
         bench.collect()
-        let second = try #require(Self.turn(&bench).first)
+        let second = try #require(Self.turn(bench).first)
         #expect(second.id != first.id, "another message")
         #expect(Self.payload(bench.owner.task(second.id)).contains("\"run\":2"))
         #expect(Self.deliveries(bench).count == 2)
@@ -156,7 +156,7 @@ import Testing
     /// Who takes the ledger over after the end was committed, and before anything was done about it, does it; who finds it done
     /// does nothing.
     @Test(arguments: [false, true]) func aTakeoverNeitherLosesNorRepeatsIt(isDoneBefore: Bool) throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         let id = try #require(try bench.submit(Self.spec()).first)
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([0x31]))
         bench.collect()
@@ -164,13 +164,13 @@ import Testing
             bench.owner.callBack(at: bench.now)
             bench.collect()
         }
-        let copy = try #require(bench.owner.copy(of: Sample.ledger))
-        var heir = OwnerBench(slots: 8)
+        let copy = try #require(bench.copy(of: Sample.ledger))
+        let heir = OwnerBench(slots: 8)
         heir.stepDown()
         heir.install(view: 2, term: 2, copy: copy)
         for _ in 0..<3 {
             heir.collect()
-            Self.turn(&heir)
+            Self.turn(heir)
         }
         let deliveries = Self.deliveries(heir)
         #expect(deliveries.map(\.id) == [heir.owner.task(id)?.deliveryID])
@@ -180,46 +180,46 @@ import Testing
         heir.archived(id)
         heir.owner.rewriteOutcomes()
         heir.collect()
-        Self.turn(&heir)
+        Self.turn(heir)
         #expect(Self.deliveries(heir).count == 1)
     }
 
     @Test func whatADeposedPrimaryCouldNotCommitIsNotAdopted() throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         let id = try #require(try bench.submit(Self.spec()).first)
         let attempt = try #require(bench.turn().starts.first).attempt
-        let before = try #require(bench.owner.copy(of: Sample.ledger))
+        let before = try #require(bench.copy(of: Sample.ledger))
         bench.report(attempt, .completed([0x31]))
         bench.collect()
         bench.owner.callBack(at: bench.now)
-        let tail = try #require(bench.owner.copy(of: Sample.ledger)?.entries(after: before.last.sequence))
+        let tail = try #require(bench.copy(of: Sample.ledger)?.entries(after: before.last.sequence))
         #expect(tail.contains { if case .calledBack = $0.event { true } else { false } })
-        var heir = OwnerBench(slots: 8)
+        let heir = OwnerBench(slots: 8)
         heir.stepDown()
         heir.install(view: 2, term: 2, copy: before)
         heir.adopt(tail)
         #expect(heir.status(id) == .completed)
         #expect(Self.deliveries(heir).isEmpty)
         heir.collect()
-        Self.turn(&heir)
+        Self.turn(heir)
         #expect(Self.deliveries(heir).map(\.id) == [heir.owner.task(id)?.deliveryID])
     }
 
     @Test func itStartsWhenWhatMadeItIsCommitted() throws {
-        var bench = OwnerBench(slots: 8, backups: [Sample.replica("b")])
+        let bench = OwnerBench(slots: 8, backups: [Sample.replica("b")])
         bench.install(view: 2)
         _ = try bench.submit(Self.spec())
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([0x31]))
         bench.collect()
         bench.install(view: 3, backups: [Sample.replica("b")])
-        #expect(Self.turn(&bench).isEmpty, "the backup has not acknowledged")
+        #expect(Self.turn(bench).isEmpty, "the backup has not acknowledged")
         #expect(Self.deliveries(bench).first?.status == .processing)
         bench.install(view: 4)
         #expect(bench.turn().starts.map(\.spec.type) == [TaskSpec.deliveryType])
     }
 
     @Test func anEndThatIsToBeToldIsNotForgotten() throws {
-        var bench = OwnerBench(slots: 8, hasRegistry: false)
+        let bench = OwnerBench(slots: 8, hasRegistry: false)
         var spec = Self.spec()
         spec.resultTTL = 1
         let id = try #require(try bench.submit(spec).first)
@@ -228,14 +228,14 @@ import Testing
         let late = Timestamp(milliseconds: 1_000_000)
         bench.owner.dropExpiredOutcomes(wallClock: late)
         #expect(bench.owner.task(id) != nil)
-        Self.turn(&bench)
+        Self.turn(bench)
         bench.owner.dropExpiredOutcomes(wallClock: late)
         #expect(bench.owner.task(id) == nil)
         #expect(Self.deliveries(bench).count == 1, "what it tells goes with it")
     }
 
     @Test func aWorkflowIsToldOfAsAWhole() throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         let ids = bench.owner.makeIDs(for: Sample.ledger, count: 2, microseconds: 1)
         var root = TaskSpec(type: "workflow")
         root.workflow = WorkflowPart(workflow: ids[0], ref: "", role: .root(WorkflowPlan()))
@@ -249,7 +249,7 @@ import Testing
             bench.owner.advanceWorkflows(at: bench.now, timestamp: Sample.at, microseconds: 2)
         }
         bench.collect()
-        Self.turn(&bench)
+        Self.turn(bench)
         let told = Self.deliveries(bench)
         #expect(told.count == 1)
         #expect(Self.payload(told.first).contains("\"type\":\"workflow.completed\""))

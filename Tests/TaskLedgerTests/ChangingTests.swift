@@ -9,7 +9,7 @@ import Testing
 
     /// A task in a state, its end committed and archived.
     static func bench(_ state: State) throws -> (bench: OwnerBench, id: TaskID) {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = TaskOwnerTests.spec()
         if state == .scheduled { spec.delay = 5000 }
         if state == .expired { spec.expiry = 1000 }
@@ -41,7 +41,7 @@ import Testing
     @Test(arguments: table.indices) func everyWishInEveryState(row: Int) throws {
         let (wish, decisions) = Self.table[row]
         for (state, expected) in zip(State.allCases, decisions) {
-            var (bench, id) = try Self.bench(state)
+            let (bench, id) = try Self.bench(state)
             let before = bench.owner.task(id)
             let decision = bench.carryOut(wish, for: id)
             #expect(decision == expected, "\(wish) of a task that is \(state)")
@@ -55,7 +55,7 @@ import Testing
     }
 
     @Test func whatIsNotKnownIsSaid() {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         for wish in [TaskWish.retry, .purge, .change(priority: .low, delay: nil)] {
             let decision = bench.carryOut(wish, for: Sample.task(9))
             #expect(decision == .unknown)
@@ -63,7 +63,7 @@ import Testing
     }
 
     @Test func aChangedPriorityOrdersTheQueue() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let ids = try bench.submit(TaskOwnerTests.spec(5), TaskOwnerTests.spec(5), TaskOwnerTests.spec(5))
         let high = bench.carryOut(.change(priority: .critical, delay: nil), for: ids[2])
         // There and back: no item of before is taken for one of now.
@@ -86,7 +86,7 @@ import Testing
     }
 
     @Test func aChangedTimeIsKept() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try #require(try bench.submit(TaskOwnerTests.spec()).first)
         let later = bench.carryOut(.change(priority: nil, delay: 5000), for: id)
         #expect(later == .done)
@@ -103,7 +103,7 @@ import Testing
     }
 
     @Test func whatRestsBeforeARetryStartsAtOnceIfAskedTo() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try #require(try bench.submit(TaskOwnerTests.spec(retries: 3)).first)
         let first = try #require(bench.turn().starts.first)
         bench.report(first.attempt, .failed(Sample.failure))
@@ -116,7 +116,7 @@ import Testing
     }
 
     @Test func nothingIsPutOffBeyondItsExpiry() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         var spec = TaskOwnerTests.spec()
         spec.expiry = 5000
         let id = try #require(try bench.submit(spec).first)
@@ -127,11 +127,11 @@ import Testing
     }
 
     @Test func aNewRunStartsFromNothing() throws {
-        var (bench, id) = try Self.bench(.failed)
+        let (bench, id) = try Self.bench(.failed)
         bench.now += .seconds(100)
         let decision = bench.carryOut(.retry, for: id)
         #expect(decision == .done)
-        let record = try #require(bench.owner.task(id))
+        let record = try #require(bench.task(id))
         #expect(record.status == .pending)
         #expect(record.enqueuedAt == bench.now, "it does not pass what is new")
         #expect((record.run, record.attempts, record.failures, record.interruptions) == (2, 0, 0, 0))
@@ -146,7 +146,7 @@ import Testing
 
     /// The executor of the first run may say so again, or late: neither is an outcome of the second run.
     @Test func outcomesOfAnEarlierRunDoNotCount() throws {
-        var (bench, id) = try Self.bench(.failed)
+        let (bench, id) = try Self.bench(.failed)
         let decision = bench.carryOut(.retry, for: id)
         #expect(decision == .done)
         let first = AttemptID(ledger: Sample.ledger, id: id, token: Sample.token(1))
@@ -162,8 +162,8 @@ import Testing
 
     /// The registry has the outcome of the first run; the second one's is still to be written.
     @Test func anOldOutcomeInTheRegistryIsNotTheNewOne() throws {
-        var (bench, id) = try Self.bench(.failed)
-        let old = try #require(bench.owner.task(id)).resultToken
+        let (bench, id) = try Self.bench(.failed)
+        let old = try #require(bench.task(id)).resultToken
         let decision = bench.carryOut(.retry, for: id)
         #expect(decision == .done)
         bench.owner.slotsFree(1)
@@ -178,7 +178,7 @@ import Testing
 
     /// A task that was given up since its node was lost may still be begun there for a while (rule R3).
     @Test func aNewRunWaitsForTheFenceOfTheOldOne() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try #require(try bench.submit(TaskOwnerTests.spec(delivery: .atMostOnce)).first)
         _ = try #require(bench.grant().first)
         let end = bench.now + .seconds(2)
@@ -198,7 +198,7 @@ import Testing
     }
 
     @Test func thereIsNoNewRunWithoutRoom() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 1)
+        let bench = OwnerBench(slots: 1, maxQueued: 1)
         let id = try #require(try bench.submit(TaskOwnerTests.spec()).first)
         let start = try #require(bench.turn().starts.first)
         bench.report(start.attempt, .failed(Sample.finalFailure))
@@ -212,7 +212,7 @@ import Testing
     }
 
     @Test func whatIsNotCommittedIsNotBuiltUpon() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try #require(try bench.submit(TaskOwnerTests.spec()).first)
         let start = try #require(bench.turn().starts.first)
         bench.report(start.attempt, .failed(Sample.finalFailure))

@@ -5,7 +5,7 @@ import Testing
 
 /// Dead letters stay, are bounded, and are swept.
 @Suite struct DeadLetterTests {
-    static func fail(_ bench: inout OwnerBench, _ count: Int, type: String = "t") throws -> [TaskID] {
+    static func fail(_ bench: OwnerBench, _ count: Int, type: String = "t") throws -> [TaskID] {
         try (0..<count).map { _ in
             var spec = TaskOwnerTests.spec()
             spec.type = type
@@ -19,7 +19,7 @@ import Testing
         }
     }
 
-    private static func sweep(_ bench: inout OwnerBench, isPurge: Bool, type: String? = nil) -> (done: Int, left: Int) {
+    private static func sweep(_ bench: OwnerBench, isPurge: Bool, type: String? = nil) -> (done: Int, left: Int) {
         var sweep = TaskOwner.Sweep()
         while !sweep.isOver {
             bench.owner.sweepLetters(&sweep, isPurge: isPurge, at: bench.now, timestamp: Sample.at, request: { 4 }) {
@@ -30,17 +30,17 @@ import Testing
     }
 
     @Test(arguments: [true, false]) func aSweepInStepsTakesEachOnce(isPurge: Bool) throws {
-        var bench = OwnerBench(slots: 1, tasksPerStep: 1)
-        _ = try Self.fail(&bench, 5)
-        let swept = Self.sweep(&bench, isPurge: isPurge)
+        let bench = OwnerBench(slots: 1, tasksPerStep: 1)
+        _ = try Self.fail(bench, 5)
+        let swept = Self.sweep(bench, isPurge: isPurge)
         #expect(swept == (5, 0))
         #expect(bench.owner.letters.count == 0)
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test(arguments: [true, false]) func theyStayThoughTheRegistryHasThem(isHome: Bool) throws {
-        var bench = OwnerBench(slots: 1)
-        let ids = try Self.fail(&bench, 3)
+        let bench = OwnerBench(slots: 1)
+        let ids = try Self.fail(bench, 3)
         bench.install(view: 2, isHome: isHome)
         for id in ids { bench.archived(id) }
         bench.owner.boundLetters(wallClock: Sample.at)
@@ -53,8 +53,8 @@ import Testing
     }
 
     @Test func theOldestGoFirstWhenTheyAreTooOld() throws {
-        var bench = OwnerBench(slots: 1)
-        let ids = try Self.fail(&bench, 2)
+        let bench = OwnerBench(slots: 1)
+        let ids = try Self.fail(bench, 2)
         let end = Timestamp(milliseconds: Sample.at.milliseconds + Limits.deadLetterMilliseconds + 1)
         bench.owner.boundLetters(wallClock: end)
         #expect(bench.owner.letters.count == 2, "the registry does not have their outcomes")
@@ -67,7 +67,7 @@ import Testing
     }
 
     @Test func theyAreBoundedInNumber() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 100_000)
+        let bench = OwnerBench(slots: 1, maxQueued: 100_000)
         bench.stepDown()
         var copy = LedgerCopy(id: Sample.ledger)
         for number in 1...UInt64(Limits.deadLetters + 2) {
@@ -91,10 +91,10 @@ import Testing
     }
 
     @Test func aSweepRunsThoseThatFitAgain() throws {
-        var bench = OwnerBench(slots: 1)
-        let first = try Self.fail(&bench, 2, type: "a")
-        let second = try Self.fail(&bench, 1, type: "b")
-        let swept = Self.sweep(&bench, isPurge: false, type: "a")
+        let bench = OwnerBench(slots: 1)
+        let first = try Self.fail(bench, 2, type: "a")
+        let second = try Self.fail(bench, 1, type: "b")
+        let swept = Self.sweep(bench, isPurge: false, type: "a")
         #expect(swept == (2, 0))
         bench.collect()
         let isConfirmed = bench.effects.contains { if case .accepted(request: 4) = $0 { true } else { false } }
@@ -102,16 +102,16 @@ import Testing
         #expect((first + second).map(bench.status) == [.pending, .pending, .failed])
         #expect(bench.owner.readyCount == 2)
         #expect(bench.owner.letters.count == 1)
-        let again = Self.sweep(&bench, isPurge: false, type: "a")
+        let again = Self.sweep(bench, isPurge: false, type: "a")
         #expect(again == (0, 0))
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test func aSweepForgets() throws {
-        var bench = OwnerBench(slots: 1)
-        let ids = try Self.fail(&bench, 3)
+        let bench = OwnerBench(slots: 1)
+        let ids = try Self.fail(bench, 3)
         bench.archived(ids[0])
-        let swept = Self.sweep(&bench, isPurge: true)
+        let swept = Self.sweep(bench, isPurge: true)
         #expect(swept == (3, 0))
         #expect(ids.allSatisfy { bench.status($0) == nil })
         #expect(bench.owner.unwrittenCount == 0)
@@ -119,18 +119,18 @@ import Testing
     }
 
     @Test func aSweepTakesWhatThereIsRoomFor() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 3)
-        let ids = try Self.fail(&bench, 3)
+        let bench = OwnerBench(slots: 1, maxQueued: 3)
+        let ids = try Self.fail(bench, 3)
         #expect(bench.owner.room == 3)
         for id in ids { bench.archived(id) }
         _ = try bench.submit(TaskOwnerTests.spec())
-        let swept = Self.sweep(&bench, isPurge: false)
+        let swept = Self.sweep(bench, isPurge: false)
         #expect(swept == (2, 1))
     }
 
     @Test func oneThatFailsAgainIsADeadLetterOnce() throws {
-        var bench = OwnerBench(slots: 1)
-        let id = try #require(try Self.fail(&bench, 1).first)
+        let bench = OwnerBench(slots: 1)
+        let id = try #require(try Self.fail(bench, 1).first)
         for run in 2...200 as ClosedRange<UInt32> {
             let decision = bench.carryOut(.retry, for: id)
             #expect(decision == .done)
@@ -143,16 +143,16 @@ import Testing
         }
         #expect(bench.owner.letters.count == 1)
         #expect(bench.owner.unwrittenCount == 1)
-        let record = try #require(bench.owner.task(id))
+        let record = try #require(bench.task(id))
         #expect(record.history.steps.count == Limits.historySteps)
         #expect(Int(record.history.cut) == 2 * 199 - Limits.historySteps)
-        let swept = Self.sweep(&bench, isPurge: true)
+        let swept = Self.sweep(bench, isPurge: true)
         #expect(swept == (1, 0))
     }
 
     @Test func theRegistryIsToldAgainOfThoseThatItHasLost() throws {
-        var bench = OwnerBench(slots: 1)
-        let id = try #require(try Self.fail(&bench, 1).first)
+        let bench = OwnerBench(slots: 1)
+        let id = try #require(try Self.fail(bench, 1).first)
         bench.archived(id)
         bench.owner.rewriteOutcomes()
         bench.collect()

@@ -107,24 +107,24 @@ struct DependencyTests {
         TaskSpec(type: "t", dependencies: TaskDependencies(parents: [parent], onFailure: policy))
     }
 
-    private func ask(_ bench: inout OwnerBench) -> [TaskID] {
+    private func ask(_ bench: OwnerBench) -> [TaskID] {
         bench.owner.parentsToAsk(at: bench.now, timestamp: Sample.at)
     }
 
     @Test func aParentOfTheSameNodeIsNotAskedFor() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let parent = try bench.submit(TaskSpec(type: "t"))[0]
         let child = try bench.submit(Self.child(of: parent))[0]
         let started = bench.turn().starts
         #expect(started.map(\.id) == [parent])
-        #expect(ask(&bench) == [])
+        #expect(ask(bench) == [])
         bench.report(started[0].attempt, .completed([0x37]))
-        #expect(ask(&bench) == [])
+        #expect(ask(bench) == [])
         #expect(bench.owner.task(child)?.status == .blocked)
         // Committed.
         _ = bench.turn()
-        #expect(bench.owner.hasQuestions(at: bench.now))
-        #expect(ask(&bench) == [])
+        #expect(bench.owner.hasQuestions(at: bench.now) == true)
+        #expect(ask(bench) == [])
         #expect(bench.owner.task(child)?.status == .pending)
         bench.owner.slotsFree(1)
         let next = bench.turn().starts
@@ -135,26 +135,26 @@ struct DependencyTests {
 
     /// A million of them at once would hold up the node with each view.
     @Test func aViewHasAllParentsAskedForInSteps() throws {
-        var bench = OwnerBench(tasksPerStep: 3)
+        let bench = OwnerBench(tasksPerStep: 3)
         let parents = (0..<10).map { Sample.task(500 + $0) }
         for parent in parents { _ = try bench.submit(Self.child(of: parent)) }
-        #expect(ask(&bench).sorted() == parents)
+        #expect(ask(bench).sorted() == parents)
         bench.owner.parentUnknown(parents[0], at: bench.now, timestamp: Sample.at)
         bench.now = bench.now + .milliseconds(10)
-        #expect(!bench.owner.hasQuestions(at: bench.now))
+        #expect(bench.owner.hasQuestions(at: bench.now) == false)
         bench.install(view: 2)
         var steps: [[TaskID]] = []
-        while bench.owner.hasQuestions(at: bench.now), steps.count < 100 { steps.append(ask(&bench)) }
+        while bench.owner.hasQuestions(at: bench.now), steps.count < 100 { steps.append(ask(bench)) }
         #expect(steps.allSatisfy { $0.count <= 3 } && steps.count < 10)
         #expect(steps.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown one has its own time")
         #expect(!bench.owner.parents.isReviewing)
         bench.now = bench.now + Limits.unknownInterval
-        #expect(ask(&bench) == [parents[0]])
+        #expect(ask(bench) == [parents[0]])
     }
 
     /// Each child's entry repeats the parent's result: all at once they would be more than the journal takes.
     @Test(arguments: [false, true]) func manyChildrenAreToldInSteps(isElsewhere: Bool) throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 10_000)
+        let bench = OwnerBench(slots: 1, maxQueued: 10_000)
         let parent = isElsewhere ? Sample.task(9) : try bench.submit(TaskSpec(type: "t"))[0]
         let children = try bench.owner.submit(
             Array(repeating: Self.child(of: parent), count: 2100), request: 2, at: bench.now, microseconds: 1)
@@ -165,7 +165,7 @@ struct DependencyTests {
         var steps = 0
         var last = 0
         while bench.owner.hasQuestions(at: bench.now), steps < 100 {
-            let asked = ask(&bench)
+            let asked = ask(bench)
             if isElsewhere, !asked.isEmpty {
                 #expect(asked == [parent])
                 bench.owner.dependencyEnded(parent, outcome, timestamp: Sample.at)
@@ -181,26 +181,26 @@ struct DependencyTests {
     }
 
     @Test func othersAreAskedAgainAndAgain() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
-        #expect(ask(&bench) == [Sample.task(9)])
-        #expect(ask(&bench) == [])
+        #expect(ask(bench) == [Sample.task(9)])
+        #expect(ask(bench) == [])
         bench.now = bench.now + Limits.parentInterval
-        #expect(ask(&bench) == [Sample.task(9)])
+        #expect(ask(bench) == [Sample.task(9)])
         // A view may have given it to somebody else.
         bench.install(view: 2)
-        #expect(ask(&bench) == [Sample.task(9)])
+        #expect(ask(bench) == [Sample.task(9)])
         bench.owner.dependencyEnded(Sample.task(9), Self.completed, timestamp: Sample.at)
         #expect(bench.owner.task(child)?.status == .pending)
         bench.now = bench.now + Limits.parentInterval
-        #expect(ask(&bench) == [])
+        #expect(ask(bench) == [])
     }
 
     @Test func whatNobodyKnowsIsLostOnlyAfterAWhile() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
         for answer in 1...Limits.unknownAnswers {
-            #expect(ask(&bench) == [Sample.task(9)])
+            #expect(ask(bench) == [Sample.task(9)])
             #expect(bench.owner.task(child)?.status == .blocked)
             bench.owner.parentUnknown(Sample.task(9), at: bench.now, timestamp: Sample.at)
             if answer == 1 { bench.owner.parentExists(Sample.task(9)) }
@@ -210,31 +210,31 @@ struct DependencyTests {
         #expect(bench.owner.task(child)?.status == .failed)
         #expect(bench.owner.task(child)?.parents == [ParentOutcome(end: .lost)])
         // It is told when it is committed, and not before.
-        let record = try #require(bench.owner.task(child))
-        #expect(!bench.owner.isTellable(record))
+        let record = try #require(bench.task(child))
+        #expect(bench.owner.isTellable(record) == false)
         let ends = bench.turn().others.compactMap { if case .ended(let record) = $0 { record.id } else { nil } }
         #expect(ends == [child])
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test func aTakeoverAsksAnew() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
-        _ = ask(&bench)
-        let copy = try #require(bench.owner.copy(of: Sample.ledger))
-        var other = OwnerBench(slots: 1)
+        _ = ask(bench)
+        let copy = try #require(bench.copy(of: Sample.ledger))
+        let other = OwnerBench(slots: 1)
         other.owner.stepDown(Sample.ledger, into: &other.effects)
         other.install(view: 2, term: 2, copy: copy)
         #expect(other.owner.task(child)?.status == .blocked)
-        #expect(ask(&other) == [Sample.task(9)])
+        #expect(ask(other) == [Sample.task(9)])
         // The old one forgets what it has asked for.
         bench.owner.stepDown(Sample.ledger, into: &bench.effects)
         bench.now = bench.now + Limits.parentInterval
-        #expect(ask(&bench) == [])
+        #expect(ask(bench) == [])
     }
 
     @Test func aReleasedTaskStartsWhenItsReleaseIsCommitted() throws {
-        var bench = OwnerBench(slots: 1, backups: [Sample.replica("b")])
+        let bench = OwnerBench(slots: 1, backups: [Sample.replica("b")])
         let child = try bench.submit(Self.child(of: Sample.task(9)))[0]
         bench.owner.dependencyEnded(Sample.task(9), Self.completed, timestamp: Sample.at)
         #expect(bench.owner.task(child)?.status == .pending)
@@ -243,7 +243,7 @@ struct DependencyTests {
     }
 
     @Test func whatIsBlockedCanBeCancelledChangedAndExpire() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = Self.child(of: Sample.task(9))
         let first = try bench.submit(spec)[0]
         spec.expiry = 1000

@@ -15,7 +15,7 @@ struct DetachedResultTests {
 
     /// A task that has completed with a detached result.
     private static func completed() throws -> (bench: OwnerBench, id: ResultID) {
-        var bench = OwnerBench(slots: 1, hasRegistry: false)
+        let bench = OwnerBench(slots: 1, hasRegistry: false)
         let task = try bench.submit(TaskOwnerTests.spec())[0]
         let start = try #require(bench.turn().starts.first)
         bench.report(start.attempt, .completed(.detached(detached())))
@@ -29,14 +29,14 @@ struct DetachedResultTests {
         #expect(bench.owner.detachedResults.map(\.id) == [id])
         #expect(bench.owner.detachedResults.first?.result == Self.detached())
         #expect(bench.owner.outcomes.cost < 2000, "ten megabytes are somewhere else")
-        let outcome = try #require(bench.owner.task(id.task)?.outcome)
+        let outcome = try #require(bench.task(id.task)?.outcome)
         #expect(outcome.result == nil)
         #expect(outcome.resultBytes == 10 << 20, "children know that they can ask for it")
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test func whoKeepsItMayChange() throws {
-        var (bench, id) = try Self.completed()
+        let (bench, id) = try Self.completed()
         bench.owner.moved(id, to: [Self.two, Self.three])
         #expect(bench.owner.detachedResults.first?.result.holders == [Self.two, Self.three])
         // Of another attempt, of nobody, of a task that is not here: nothing changes.
@@ -54,7 +54,7 @@ struct DetachedResultTests {
 
     /// By that it is seen that all of them have to be looked at again: the same number of them says nothing.
     @Test func itIsToldWhenAnythingOfThemChanged() throws {
-        var (bench, id) = try Self.completed()
+        let (bench, id) = try Self.completed()
         var seen = bench.owner.detachedChanges
         func changed() -> Bool {
             defer { seen = bench.owner.detachedChanges }
@@ -80,7 +80,7 @@ struct DetachedResultTests {
 
     /// Whoever kept it is not told to remove it before that is committed, and not by who has just taken over either.
     @Test func nobodyIsFreedByWhatMayBeUndone() throws {
-        var (bench, id) = try Self.completed()
+        let (bench, id) = try Self.completed()
         #expect(bench.owner.need(of: id, by: Self.one) == .needed)
         bench.owner.moved(id, to: [Self.two, Self.three])
         #expect(bench.owner.need(of: id, by: Self.one) == .needed)
@@ -107,21 +107,21 @@ struct DetachedResultTests {
     }
 
     @Test func aLaterResultReplacesNone() throws {
-        var (bench, id) = try Self.completed()
+        let (bench, id) = try Self.completed()
         let late = AttemptID(ledger: Sample.ledger, id: id.task, token: Sample.token(7))
         bench.report(late, .completed(.detached(Self.detached([Self.three]))), from: Sample.thief)
         #expect(bench.owner.detachedResults.first?.result == Self.detached())
-        let record = try #require(bench.owner.task(id.task))
+        let record = try #require(bench.task(id.task))
         #expect(record.need(of: late.token, by: Self.three, isSettled: true) == .obsolete)
     }
 
     /// What the owner of a task says to whoever keeps a result of it.
     @Test func needs() throws {
         let (bench, id) = try Self.completed()
-        let done = try #require(bench.owner.task(id.task))
-        var open = OwnerBench(slots: 1)
+        let done = try #require(bench.task(id.task))
+        let open = OwnerBench(slots: 1)
         let submitted = try open.submit(TaskOwnerTests.spec())[0]
-        let waiting = try #require(open.owner.task(submitted))
+        let waiting = try #require(open.task(submitted))
         let earlier = Token(run: 0, term: Term(1), attempt: 1)
         let rows: [(TaskRecord, Token, StoreHolder, isSettled: Bool, ResultNeed)] = [
             (done, id.token, Self.one, true, .needed),

@@ -189,7 +189,7 @@ import Testing
 
     /// Cancelled tasks of a key cost it nothing: the next one that comes is served in its turn.
     @Test func who_cancels_much_still_has_its_turn() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 10_000)
+        let bench = OwnerBench(slots: 1, maxQueued: 10_000)
         var cancelled: [TaskID] = []
         for key in ["a", "b"] {
             for _ in 0..<100 {
@@ -207,7 +207,7 @@ import Testing
 
     /// Of one that gets another priority while it waits only the new one counts.
     @Test func the_age_in_the_old_priority_does_not_count() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = Self.spec("q", key: "a")
         spec.priority = try #require(Priority(8))
         bench.now = bench.now + Limits.agingWeight * 2
@@ -226,7 +226,7 @@ import Testing
 
     /// An expired task is found when its turn comes, and does not use it up.
     @Test func what_expires_leaves_its_turn_to_the_next() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = Self.spec("q", key: "a")
         spec.expiry = 1000
         let expiring = try bench.submit(spec)[0]
@@ -239,7 +239,7 @@ import Testing
     }
 
     @Test func nothing_of_a_paused_queue_starts_or_is_granted_and_why_says_so() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let ids = try bench.submit(Self.spec("a"), Self.spec("a"), Self.spec("b"))
         bench.owner.setRules(["a": QueueRules(isPaused: true)])
         #expect(bench.owner.readyCount == 1)
@@ -247,15 +247,15 @@ import Testing
         #expect(bench.owner.readyCount == 0)
         #expect(bench.owner.headPriority == nil)
         #expect(bench.grant(5).isEmpty)
-        #expect(bench.owner.waitCause(of: try #require(bench.owner.task(ids[0])), at: bench.now) == .queuePaused)
+        #expect(bench.owner.waitCause(of: try #require(bench.task(ids[0])), at: bench.now) == .queuePaused)
         bench.owner.setRules([:])
         #expect(bench.owner.readyCount == 2)
         #expect(bench.grant(1).map(\.id) == [ids[1]], "the first is kept for an own slot")
-        #expect(bench.owner.waitCause(of: try #require(bench.owner.task(ids[0])), at: bench.now) == .next)
+        #expect(bench.owner.waitCause(of: try #require(bench.task(ids[0])), at: bench.now) == .next)
     }
 
     @Test func a_cancelled_task_of_a_paused_queue_is_not_counted_when_it_goes_on() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         bench.owner.setRules(["a": QueueRules(isPaused: true)])
         let ids = try bench.submit(Self.spec("a"), Self.spec("a"))
         #expect(bench.owner.readyCount == 0)
@@ -267,7 +267,7 @@ import Testing
     }
 
     @Test func a_queue_takes_as_many_as_its_length_and_says_how_many_more() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         bench.owner.setRules(["a": QueueRules(maxLength: 3)])
         _ = try bench.submit(Self.spec("a"), Self.spec("b"), Self.spec("a"))
         #expect(throws: OwnerRefusal.queueFull("a", room: 1)) { try bench.submit(Self.spec("a"), Self.spec("a")) }
@@ -279,7 +279,7 @@ import Testing
     }
 
     @Test func a_queue_takes_as_many_bytes_as_it_may() throws {
-        var bench = OwnerBench(slots: 0)
+        let bench = OwnerBench(slots: 0)
         func spec(_ bytes: Int) -> TaskSpec {
             var spec = Self.spec("a")
             spec.payload = Array(repeating: 0x31, count: bytes)
@@ -297,7 +297,7 @@ import Testing
         #expect(bench.owner.bytes(of: "a") == small.cost)
 
         // One that is larger than all that the queue may hold goes in alone, or it would wait at its client for ever.
-        var other = OwnerBench(slots: 0)
+        let other = OwnerBench(slots: 0)
         other.owner.setRules(["a": QueueRules(maxBytes: 10)])
         #expect(throws: OwnerRefusal.queueFull("a", room: 1)) { try other.submit(small, small) }
         _ = try other.submit(spec(1000))
@@ -310,10 +310,10 @@ import Testing
     }
 
     @Test func tasks_behind_follow_the_turns() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         for _ in 0..<5 { _ = try bench.submit(Self.spec("a", key: "flood")) }
         let id = try bench.submit(Self.spec("a", key: "small"))[0]
-        let cause = bench.owner.waitCause(of: try #require(bench.owner.task(id)), at: bench.now)
+        let cause = bench.owner.waitCause(of: try #require(bench.task(id)), at: bench.now)
         #expect(cause == .behind(1, isMore: false))
     }
 }

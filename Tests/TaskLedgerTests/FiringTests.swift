@@ -12,7 +12,7 @@ import Testing
     }
 
     private static func fire(
-        _ bench: inout OwnerBench, _ firing: Firing, _ number: UInt64, _ overlap: OverlapPolicy = .queue
+        _ bench: OwnerBench, _ firing: Firing, _ number: UInt64, _ overlap: OverlapPolicy = .queue
     ) throws -> FiringDecision {
         let spec = spec.task(of: firing, delay: 0)
         return try bench.owner.fire(
@@ -37,38 +37,38 @@ import Testing
     }
 
     @Test func oneTaskForEachTimeAndVersion() throws {
-        var bench = KeyedSubmissionTests.bench()
-        #expect(try Self.fire(&bench, Self.firing(1), 1) == .decided(.fired(Sample.task(1))))
-        #expect(try Self.fire(&bench, Self.firing(1), 2) == .decided(.fired(Sample.task(1))), "again")
-        #expect(try Self.fire(&bench, Self.firing(2), 3) == .decided(.fired(Sample.task(3))))
-        #expect(try Self.fire(&bench, Self.firing(1, version: 4), 4) == .decided(.fired(Sample.task(4))))
+        let bench = KeyedSubmissionTests.bench()
+        #expect(try Self.fire(bench, Self.firing(1), 1) == .decided(.fired(Sample.task(1))))
+        #expect(try Self.fire(bench, Self.firing(1), 2) == .decided(.fired(Sample.task(1))), "again")
+        #expect(try Self.fire(bench, Self.firing(2), 3) == .decided(.fired(Sample.task(3))))
+        #expect(try Self.fire(bench, Self.firing(1, version: 4), 4) == .decided(.fired(Sample.task(4))))
         #expect(bench.owner.openCount == 3)
     }
 
     @Test func theMarkIsTheLatestTimeOfTheVersion() throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         func last(_ version: UInt64) -> Int64? {
             bench.owner.lastFiring(of: "nightly", version: version, in: Sample.ledger).map { $0.milliseconds / 1000 }
         }
         #expect(last(3) == nil)
-        _ = try Self.fire(&bench, Self.firing(5), 1)
-        _ = try Self.fire(&bench, Self.firing(9), 2, .skip)
-        _ = try Self.fire(&bench, Self.firing(7, version: 4), 3)
+        _ = try Self.fire(bench, Self.firing(5), 1)
+        _ = try Self.fire(bench, Self.firing(9), 2, .skip)
+        _ = try Self.fire(bench, Self.firing(7, version: 4), 3)
         #expect(last(3) == 9 && last(4) == 7)
-        _ = try Self.fire(&bench, Self.firing(6), 4)
+        _ = try Self.fire(bench, Self.firing(6), 4)
         #expect(last(3) == 9, "an earlier one moves nothing")
         // Long after the key is free the mark tells.
         bench.now += .seconds(86_400)
         for second in 0..<UInt64(5) {
-            _ = try Self.fire(&bench, Self.firing(100 + Int64(second), version: 4), 9 + second)
+            _ = try Self.fire(bench, Self.firing(100 + Int64(second), version: 4), 9 + second)
         }
         #expect(last(3) == 9 && last(4) == 104)
     }
 
     @Test func aFiringThatOnlyAnEarlierPrimaryKnowsIsAdoptedIfNothingLaterIsDecided() throws {
         for (decided, adopts) in [(Int64(1), true), (3, false)] {
-            var bench = KeyedSubmissionTests.bench()
-            _ = try Self.fire(&bench, Self.firing(decided), 1)
+            let bench = KeyedSubmissionTests.bench()
+            _ = try Self.fire(bench, Self.firing(decided), 1)
             let spec = Self.spec.task(of: Self.firing(2), delay: 0)
             bench.owner.adopt(
                 [LedgerEntry(place: Sample.place(1, 9), event: .accepted(Sample.acceptance(7, spec)))],
@@ -78,12 +78,12 @@ import Testing
     }
 
     @Test func anotherPrimaryKnowsWhatWasDecided() throws {
-        var bench = KeyedSubmissionTests.bench()
-        _ = try Self.fire(&bench, Self.firing(1), 1)
-        _ = try Self.fire(&bench, Self.firing(2), 2, .skip)
+        let bench = KeyedSubmissionTests.bench()
+        _ = try Self.fire(bench, Self.firing(1), 1)
+        _ = try Self.fire(bench, Self.firing(2), 2, .skip)
         bench.install(view: 3, term: 2, shards: KeyedSubmissionTests.allShards)
-        #expect(try Self.fire(&bench, Self.firing(1), 5) == .decided(.fired(Sample.task(1))))
-        #expect(try Self.fire(&bench, Self.firing(2), 6, .queue) == .decided(.leftOut(Sample.task(1))))
+        #expect(try Self.fire(bench, Self.firing(1), 5) == .decided(.fired(Sample.task(1))))
+        #expect(try Self.fire(bench, Self.firing(2), 6, .queue) == .decided(.leftOut(Sample.task(1))))
         #expect(bench.owner.openCount == 1)
     }
 
@@ -92,9 +92,9 @@ import Testing
         (.queue, .fired(Sample.task(2)), 2), (.replace, .fired(Sample.task(2)), 1),
     ])
     func whatIsOpenIsTreatedAsThePolicySays(overlap: OverlapPolicy, outcome: PastFiring.Outcome, open: Int) throws {
-        var bench = KeyedSubmissionTests.bench(slots: 0)
-        _ = try Self.fire(&bench, Self.firing(1), 1, overlap)
-        #expect(try Self.fire(&bench, Self.firing(2), 2, overlap) == .decided(outcome))
+        let bench = KeyedSubmissionTests.bench(slots: 0)
+        _ = try Self.fire(bench, Self.firing(1), 1, overlap)
+        #expect(try Self.fire(bench, Self.firing(2), 2, overlap) == .decided(outcome))
         #expect(bench.owner.openCount == open)
         let second = bench.owner.task(Sample.task(2))
         switch overlap {
@@ -107,32 +107,32 @@ import Testing
     }
 
     @Test func aRunningTaskIsToldToStopAndTheNextWaitsForItsEnd() throws {
-        var bench = KeyedSubmissionTests.bench(slots: 1)
-        _ = try Self.fire(&bench, Self.firing(1), 1, .replace)
+        let bench = KeyedSubmissionTests.bench(slots: 1)
+        _ = try Self.fire(bench, Self.firing(1), 1, .replace)
         _ = bench.turn()
         #expect(bench.owner.task(Sample.task(1))?.status == .processing)
-        _ = try Self.fire(&bench, Self.firing(2), 2, .replace)
+        _ = try Self.fire(bench, Self.firing(2), 2, .replace)
         #expect(bench.owner.task(Sample.task(1))?.isCancelRequested == true)
         #expect(bench.owner.task(Sample.task(2))?.status == .blocked)
     }
 
     @Test func whatIsNotAtHomeHereIsNotDecided() throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         bench.install(view: 3, shards: [])
-        #expect(throws: KeyedRefusal.notHome) { try Self.fire(&bench, Self.firing(1), 1) }
+        #expect(throws: KeyedRefusal.notHome) { try Self.fire(bench, Self.firing(1), 1) }
         let shard = try #require(Self.spec.task(of: Self.firing(1), delay: 0).homeShard)
         bench.install(
             view: 4, shards: KeyedSubmissionTests.allShards, moves: [ShardMove(shard: shard, to: LedgerID(9))])
-        #expect(throws: KeyedRefusal.moving) { try Self.fire(&bench, Self.firing(1), 1) }
+        #expect(throws: KeyedRefusal.moving) { try Self.fire(bench, Self.firing(1), 1) }
     }
 
     @Test func aFullNodeDecidesNothingAndCancelsNothing() throws {
-        var bench = KeyedSubmissionTests.bench(slots: 0)
-        _ = try Self.fire(&bench, Self.firing(1), 1, .replace)
+        let bench = KeyedSubmissionTests.bench(slots: 0)
+        _ = try Self.fire(bench, Self.firing(1), 1, .replace)
         bench.owner.setRules(["default": QueueRules(maxLength: 1)])
-        #expect(try Self.fire(&bench, Self.firing(2), 2, .replace) == .queueFull)
+        #expect(try Self.fire(bench, Self.firing(2), 2, .replace) == .queueFull)
         #expect(bench.owner.task(Sample.task(1))?.status == .pending)
         // To leave one out takes no room.
-        #expect(try Self.fire(&bench, Self.firing(2), 2, .skip) == .decided(.leftOut(Sample.task(1))))
+        #expect(try Self.fire(bench, Self.firing(2), 2, .skip) == .decided(.leftOut(Sample.task(1))))
     }
 }

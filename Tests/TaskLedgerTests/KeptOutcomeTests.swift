@@ -10,7 +10,7 @@ import Testing
         isFailing: Bool = false, isArchived: Bool = true
     ) throws -> (bench: WorkflowTests.Bench, last: Assignment) {
         let steps = ["a", "b", "c", "d"].map { ($0, [String](), false) } + [("last", [], false)]
-        var bench = try WorkflowTests.Bench(steps, plan: WorkflowPlan(stopsOnFailure: false), tasksPerStep: 2)
+        let bench = try WorkflowTests.Bench(steps, plan: WorkflowPlan(stopsOnFailure: false), tasksPerStep: 2)
         let starts = bench.starts()
         for ref in ["a", "b", "c", "d"] {
             if isFailing { try bench.fail(starts[ref]) } else { try bench.complete(starts[ref]) }
@@ -20,12 +20,12 @@ import Testing
         return (bench, try #require(starts["last"]))
     }
 
-    private static func end(_ id: TaskID, _ bench: inout WorkflowTests.Bench) {
+    private static func end(_ id: TaskID, _ bench: WorkflowTests.Bench) {
         _ = bench.node.cancel(id)
         bench.node.collect()
     }
 
-    private static func finish(_ bench: inout WorkflowTests.Bench, _ last: Assignment) throws {
+    private static func finish(_ bench: WorkflowTests.Bench, _ last: Assignment) throws {
         try bench.complete(last)
         _ = bench.settle()
         #expect(bench.status?.isFinal == true)
@@ -35,17 +35,17 @@ import Testing
 
     /// A ledger that keeps nothing that the registry has.
     @Test func finishedStepsOfAnOpenWorkflowHoldUpNobody() throws {
-        var (bench, last) = try Self.bench()
+        let (bench, last) = try Self.bench()
         let others = try bench.node.submit(TaskOwnerTests.spec(), TaskOwnerTests.spec(), TaskOwnerTests.spec())
         bench.node.install(view: 2, isHome: false)
         for id in others {
-            Self.end(id, &bench)
+            Self.end(id, bench)
             bench.node.archived(id)
             #expect(bench.node.status(id) == nil)
         }
         #expect(bench.status("a") == .completed && bench.status("d") == .completed)
         #expect(bench.node.owner.derivedFault() == nil)
-        try Self.finish(&bench, last)
+        try Self.finish(bench, last)
         for _ in 0..<5 { _ = bench.node.isDrained() }
         #expect(bench.node.owner.ledgers[0].primary.state.tasks.isEmpty, "they go when the workflow is stored")
         #expect(bench.node.owner.ledgers[0].apart.isEmpty)
@@ -53,7 +53,7 @@ import Testing
 
     /// The registry was emptied: steps that stay for their workflow are written again, too.
     @Test func whatStaysApartIsWrittenAgain() throws {
-        var (bench, last) = try Self.bench()
+        let (bench, last) = try Self.bench()
         let before = bench.node.owner.unwrittenCount
         bench.node.owner.rewriteOutcomes()
         #expect(bench.node.owner.unwrittenCount == before + 4)
@@ -62,13 +62,13 @@ import Testing
         let told = Set(bench.node.effects.compactMap { if case .ended(let record) = $0 { record.id } else { nil } })
         #expect(told.isSuperset(of: ["a", "b", "c", "d"].compactMap { bench.refs[$0] }))
         for ref in ["a", "b", "c", "d"] { bench.node.archived(try #require(bench.refs[ref])) }
-        try Self.finish(&bench, last)
+        try Self.finish(bench, last)
         #expect(bench.node.owner.unwrittenCount == 0 && bench.node.owner.derivedFault() == nil)
     }
 
     /// The nodes that keep large results have room for some.
     @Test(arguments: [false, true]) func outcomesGoByTheBytesOfTheirFiles(hasRegistry: Bool) throws {
-        var bench = OwnerBench(slots: 20, hasRegistry: hasRegistry)
+        let bench = OwnerBench(slots: 20, hasRegistry: hasRegistry)
         bench.owner.fileRoom = TaskOwner.FileRoom(count: 100, bytes: 30 << 20)
         let small = try bench.submit(TaskOwnerTests.spec())[0]
         let large = try (0..<5).map { _ in try bench.submit(TaskOwnerTests.spec())[0] }.sorted()
@@ -94,26 +94,26 @@ import Testing
 
     /// Nobody takes outcomes, and they are more than may be kept.
     @Test func stepsThatAreNotWrittenHoldUpNobody() throws {
-        var (bench, _) = try Self.bench(isArchived: false)
+        let (bench, _) = try Self.bench(isArchived: false)
         var spec = TaskOwnerTests.spec()
         spec.payload = Array(repeating: 0x31, count: Limits.payloadBytes)
         let count = Limits.outcomeBytes / Limits.payloadBytes + 10
-        for _ in 0..<count { Self.end(try #require(try bench.node.submit(spec).first), &bench) }
+        for _ in 0..<count { Self.end(try #require(try bench.node.submit(spec).first), bench) }
         for _ in 0..<count { _ = bench.node.isDrained() }
         #expect(bench.node.owner.outcomes.cost <= Limits.outcomeBytes && bench.node.owner.outcomes.cut >= 10)
         #expect(bench.status("a") == .completed && bench.node.owner.derivedFault() == nil)
     }
 
     @Test func deadLettersOfAnOpenWorkflowHoldUpNobody() throws {
-        var (bench, last) = try Self.bench(isFailing: true)
-        let ids = try DeadLetterTests.fail(&bench.node, 3)
+        let (bench, last) = try Self.bench(isFailing: true)
+        let ids = try DeadLetterTests.fail(bench.node, 3)
         // The registry does not take the first of them.
         for id in ids.dropFirst() { bench.node.archived(id) }
         let end = Timestamp(milliseconds: Sample.at.milliseconds + 2 * Limits.deadLetterMilliseconds)
         for _ in 0..<10 { bench.node.owner.boundLetters(wallClock: end) }
         #expect(ids.map(bench.node.status) == [.failed, nil, nil])
         #expect(bench.status("a") == .failed && bench.node.owner.letters.count == 5)
-        try Self.finish(&bench, last)
+        try Self.finish(bench, last)
         for _ in 0..<10 { bench.node.owner.boundLetters(wallClock: end) }
         #expect(bench.status("a") == nil && bench.node.owner.derivedFault() == nil)
     }

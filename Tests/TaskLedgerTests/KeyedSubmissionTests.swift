@@ -8,7 +8,7 @@ import Testing
     static let allShards = Set((0...255).map { KeyShard(rawValue: $0) })
 
     static func bench(slots: Int = 4, backups: [StoreHolder] = []) -> OwnerBench {
-        var bench = OwnerBench(slots: slots, backups: backups)
+        let bench = OwnerBench(slots: slots, backups: backups)
         bench.install(view: 2, backups: backups, shards: allShards)
         return bench
     }
@@ -85,7 +85,7 @@ import Testing
 
     @Test(arguments: table.indices) func whatIsDecided(row: Int) throws {
         let (title, steps) = Self.table[row]
-        var bench = Self.bench()
+        let bench = Self.bench()
         for (number, step) in steps.enumerated() {
             bench.now += .milliseconds(step.after)
             let decisions = try bench.submitKeyed(step.spec, id: Sample.task(UInt64(number)))
@@ -94,7 +94,7 @@ import Testing
     }
 
     @Test func anIDThatWasAcceptedBeforeIsNotAcceptedAgain() throws {
-        var bench = Self.bench()
+        let bench = Self.bench()
         _ = try bench.submitKeyed(Self.spec(order: "a"), id: Sample.task(1))
         #expect(try bench.submitKeyed(Self.spec(order: "a"), id: Sample.task(1)) == [.repeated(Sample.task(1))])
         #expect(bench.owner.openCount == 1)
@@ -104,7 +104,7 @@ import Testing
     @Test func anIDOfASlowClockIsNew() throws {
         var copy = LedgerCopy(id: Sample.ledger)
         copy.forgot(upTo: Sample.task(1000))
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         bench.install(view: 3, term: 2, copy: copy, shards: Self.allShards)
         #expect(try bench.submitKeyed(Self.spec(order: "a"), id: Sample.task(7)) == [.accepted(Sample.task(7))])
@@ -118,7 +118,7 @@ import Testing
     }
 
     @Test func onlyTheHomeDecides() {
-        var bench = Self.bench()
+        let bench = Self.bench()
         let spec = Self.spec(key: "k")
         bench.install(view: 3, shards: Self.allShards.subtracting([KeyShard(of: "k", in: .idempotency)]))
         #expect(throws: KeyedRefusal.notHome) { try bench.submitKeyed(spec, id: Sample.task(1)) }
@@ -131,7 +131,7 @@ import Testing
 
     @Test func nothingIsAnsweredBeforeItsBindingIsCommitted() throws {
         let backup = Sample.replica("b")
-        var bench = Self.bench(backups: [backup])
+        let bench = Self.bench(backups: [backup])
         _ = try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(1))
         _ = try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(2))
         bench.collect()
@@ -139,7 +139,7 @@ import Testing
     }
 
     @Test func aTakeoverKnowsTheKeys() throws {
-        var bench = Self.bench()
+        let bench = Self.bench()
         _ = try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(1))
         let attempt = try #require(bench.turn().starts.first).attempt
         bench.report(attempt, .completed([]))
@@ -148,7 +148,7 @@ import Testing
         bench.stepDown()
         let copy = try #require(
             bench.effects.lazy.compactMap { if case .deposed(let copy) = $0 { copy } else { nil } }.first)
-        var other = Self.bench()
+        let other = Self.bench()
         other.stepDown()
         other.install(view: 3, term: 2, copy: copy, shards: Self.allShards)
         #expect(try other.submitKeyed(Self.spec(key: "k"), id: Sample.task(5)) == [.repeated(Sample.task(1))])
@@ -156,7 +156,7 @@ import Testing
     }
 
     @Test func whatAnEarlierPrimaryAcceptedAloneIsNotAdoptedWhenItsKeyIsBound() throws {
-        var bench = Self.bench()
+        let bench = Self.bench()
         _ = try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(1))
         for (id, spec, isAdopted) in [
             (Sample.task(2), Self.spec(key: "k"), false), (Sample.task(3), Self.spec(key: "l"), true),
@@ -182,16 +182,16 @@ import Testing
             }
             return (specs, ids)
         }
-        func submit(_ bench: inout OwnerBench, _ root: UInt64, body: UInt64 = 1) throws -> [KeyedDecision] {
+        func submit(_ bench: OwnerBench, _ root: UInt64, body: UInt64 = 1) throws -> [KeyedDecision] {
             let (specs, ids) = specs(root, body: body)
             return try bench.owner.submit(
                 specs, ids: ids, isAgain: [false, false, false], home: Sample.ledger, request: 1, at: bench.now)
         }
-        var bench = Self.bench()
-        #expect(try submit(&bench, 10) == [.accepted(Sample.task(10))])
+        let bench = Self.bench()
+        #expect(try submit(bench, 10) == [.accepted(Sample.task(10))])
         #expect(bench.owner.openCount == 3)
-        #expect(try submit(&bench, 20) == [.repeated(Sample.task(10))])
-        #expect(try submit(&bench, 20, body: 2) == [.conflict(Sample.task(10))])
+        #expect(try submit(bench, 20) == [.repeated(Sample.task(10))])
+        #expect(try submit(bench, 20, body: 2) == [.conflict(Sample.task(10))])
         #expect(try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(30)) == [.repeated(Sample.task(10))])
 
         // What an earlier primary has accepted alone comes too late.
@@ -201,16 +201,16 @@ import Testing
         #expect(bench.owner.task(Sample.task(40)) == nil && bench.owner.openCount == 3)
 
         bench.owner.setRules(["default": QueueRules(maxLength: 3)])
-        var other = Self.bench()
+        let other = Self.bench()
         other.owner.setRules(["default": QueueRules(maxLength: 2)])
-        #expect(try submit(&other, 10) == [.queueFull(Sample.task(10))])
+        #expect(try submit(other, 10) == [.queueFull(Sample.task(10))])
         #expect(other.owner.openCount == 0)
-        #expect(try submit(&bench, 50) == [.repeated(Sample.task(10))], "what is known needs no room")
+        #expect(try submit(bench, 50) == [.repeated(Sample.task(10))], "what is known needs no room")
     }
 
     /// A full node tells what it knows, and takes nothing new.
     @Test func whatIsKnownNeedsNoRoom() throws {
-        var bench = OwnerBench(maxQueued: 1)
+        let bench = OwnerBench(maxQueued: 1)
         bench.install(view: 2, shards: Self.allShards)
         _ = try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(1))
         #expect(try bench.submitKeyed(Self.spec(key: "k"), id: Sample.task(2)) == [.repeated(Sample.task(1))])
@@ -222,7 +222,7 @@ import Testing
     @Test func aHomeThatIsFullOfVoidKeysTakesNewOnes() throws {
         var settings = TaskOwner.Settings(slots: 1)
         settings.maxKeyBytes = 2 * KeyBindings.cost(of: .key(""))
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         bench.install(view: 2, shards: Self.allShards)
         for number: UInt64 in 1...2 {
@@ -240,7 +240,7 @@ import Testing
 }
 
 extension OwnerBench {
-    mutating func submitKeyed(_ spec: TaskSpec, id: TaskID, isAgain: Bool = false) throws -> [KeyedDecision] {
+    func submitKeyed(_ spec: TaskSpec, id: TaskID, isAgain: Bool = false) throws -> [KeyedDecision] {
         try owner.submit([spec], ids: [id], isAgain: [isAgain], home: Sample.ledger, request: 1, at: now)
     }
 }

@@ -11,7 +11,7 @@ import Testing
 
     /// Tasks 1 to 40 in two ledgers: runs of one, and single ones in turns.
     private static func bench(tasksPerStep: Int) -> OwnerBench {
-        var bench = OwnerBench(tasksPerStep: tasksPerStep)
+        let bench = OwnerBench(tasksPerStep: tasksPerStep)
         bench.stepDown()
         let ledgers = [LedgerID(1), LedgerID(2)]
         var copies = ledgers.map { LedgerCopy(id: $0) }
@@ -114,8 +114,8 @@ import Testing
 
     /// Other tasks are not looked at.
     @Test(arguments: [1, 3, 100]) func theNewestDeadLettersAreFound(tasksPerStep: Int) throws {
-        var bench = OwnerBench(slots: 1, tasksPerStep: tasksPerStep)
-        let ids = try Self.fail(&bench, (0..<12).map { ("e", $0 % 3 == 0 ? "rare" : "usual") })
+        let bench = OwnerBench(slots: 1, tasksPerStep: tasksPerStep)
+        let ids = try Self.fail(bench, (0..<12).map { ("e", $0 % 3 == 0 ? "rare" : "usual") })
         _ = try bench.submit(TaskOwnerTests.spec(), TaskOwnerTests.spec())
         func find(_ search: LetterSearch, _ message: String? = nil) -> [TaskID] {
             var search = search
@@ -131,7 +131,7 @@ import Testing
 
     // MARK: Groups
 
-    private static func fail(_ bench: inout OwnerBench, _ failures: [(type: String, message: String)]) throws
+    private static func fail(_ bench: OwnerBench, _ failures: [(type: String, message: String)]) throws
         -> [TaskID]
     {
         try failures.map { type, message in
@@ -152,9 +152,9 @@ import Testing
     }
 
     @Test(arguments: [1, 2, 100]) func likeErrorsFallTogether(tasksPerStep: Int) throws {
-        var bench = OwnerBench(slots: 1, tasksPerStep: tasksPerStep)
+        let bench = OwnerBench(slots: 1, tasksPerStep: tasksPerStep)
         let ids = try Self.fail(
-            &bench, [("e", "no account 1"), ("e", "no account 22"), ("other", "no account 3"), ("e", "refused")])
+            bench, [("e", "no account 1"), ("e", "no account 22"), ("other", "no account 3"), ("e", "refused")])
         let groups = Self.group(bench)
         #expect(groups.searched == 4)
         #expect(
@@ -174,13 +174,13 @@ import Testing
 
     /// Beyond the bound they are put together, by their type and then all, and none is left out.
     @Test func noneIsLeftOutOfTooManyGroups() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 10_000)
+        let bench = OwnerBench(slots: 1, maxQueued: 10_000)
         func word(_ number: Int) -> String {
             String(number, radix: 10).map { String(UnicodeScalar(UInt8(ascii: "g") + UInt8($0.wholeNumberValue ?? 0))) }
                 .joined()
         }
         let count = Limits.letterGroups + 10
-        _ = try Self.fail(&bench, (0..<count).map { ("e", word($0)) })
+        _ = try Self.fail(bench, (0..<count).map { ("e", word($0)) })
         let groups = Self.group(bench).groups
         #expect(groups.count == Limits.letterGroups + 1)
         #expect(groups.first?.likeness == .init(error: "e", message: nil))

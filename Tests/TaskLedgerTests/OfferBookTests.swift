@@ -134,7 +134,7 @@ import Testing
 
     /// What an owner gives in place of what was chosen is not worse than what others have.
     @Test func whatIsGoneIsReplacedByTheNextUnlessOthersHaveBetter() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let spec = TaskSpec(type: "t", retry: RetryPolicy(maxRetries: 0))
         let old = try bench.submit(spec, spec)
         bench.now = bench.now + .seconds(100)

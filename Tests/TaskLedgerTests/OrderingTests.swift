@@ -6,7 +6,7 @@ import Testing
 /// Tasks with one ordering key: one at a time, in the order of their acceptance.
 @Suite struct OrderingTests {
     static func bench(_ count: UInt64, delay: UInt64 = 0) throws -> OwnerBench {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         for number in 1...count {
             _ = try bench.submitKeyed(
                 KeyedSubmissionTests.spec(order: "o", delay: number == 1 ? delay : 0), id: Sample.task(100 - number))
@@ -19,7 +19,7 @@ import Testing
     }
 
     @Test func oneAfterTheOther() throws {
-        var bench = try Self.bench(3)
+        let bench = try Self.bench(3)
         #expect(statuses(bench, 3) == [.pending, .blocked, .blocked])
         for number: UInt64 in 1...3 {
             let starts = bench.turn().starts
@@ -35,7 +35,7 @@ import Testing
     enum Ending: CaseIterable { case failed, cancelled, expired }
 
     @Test(arguments: Ending.allCases) func howeverItEndsTheNextOneGoes(ending: Ending) throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         var first = KeyedSubmissionTests.spec(order: "o")
         if ending == .expired { (first.delay, first.expiry) = (500, 1000) }
         _ = try bench.submitKeyed(first, id: Sample.task(1))
@@ -54,7 +54,7 @@ import Testing
     }
 
     @Test func aRetryKeepsItsPlace() throws {
-        var bench = try Self.bench(2)
+        let bench = try Self.bench(2)
         bench.report(try #require(bench.turn().starts.first).attempt, .failed(Sample.failure))
         bench.collect()
         #expect(statuses(bench, 2) == [.scheduled, .blocked])
@@ -65,7 +65,7 @@ import Testing
     }
 
     @Test func aDelayHoldsUpThoseBehind() throws {
-        var bench = try Self.bench(2, delay: 5000)
+        let bench = try Self.bench(2, delay: 5000)
         #expect(statuses(bench, 2) == [.scheduled, .blocked])
         #expect(bench.turn().starts.isEmpty)
         bench.now += .seconds(6)
@@ -93,7 +93,7 @@ import Testing
     }
 
     @Test func whatIsCancelledInTheMiddleIsPassedOver() throws {
-        var bench = try Self.bench(3)
+        let bench = try Self.bench(3)
         _ = bench.cancel(Sample.task(98))
         bench.report(try #require(bench.turn().starts.first).attempt, .completed([]))
         bench.collect()
@@ -101,21 +101,21 @@ import Testing
     }
 
     @Test func aNewRunJoinsAtTheEnd() throws {
-        var bench = try Self.bench(2)
+        let bench = try Self.bench(2)
         bench.report(try #require(bench.turn().starts.first).attempt, .failed(Sample.finalFailure))
         bench.collect()
         bench.archived(Sample.task(99))
         #expect(bench.carryOut(.retry, for: Sample.task(99)) == .done)
         #expect(statuses(bench, 2) == [.blocked, .pending])
         #expect(
-            bench.owner.waitCause(of: try #require(bench.owner.task(Sample.task(99))), at: bench.now)
+            bench.owner.waitCause(of: try #require(bench.task(Sample.task(99))), at: bench.now)
                 == .order(behind: 1))
     }
 
     /// Whoever has a whole copy knows the order, though the ids descend; and one that was made while tasks ended knows who
     /// is first.
     @Test func aCopyKeepsTheOrder() throws {
-        var bench = try Self.bench(3)
+        let bench = try Self.bench(3)
         bench.stepDown()
         let old = try #require(
             bench.effects.lazy.compactMap { if case .deposed(let copy) = $0 { copy } else { nil } }.first)

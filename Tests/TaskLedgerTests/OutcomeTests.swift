@@ -10,7 +10,7 @@ import Testing
 
     /// A task whose second attempt is under way at the thief.
     static func bench(_ delivery: TaskSpec.Delivery = .atLeastOnce) throws -> (bench: OwnerBench, current: AttemptID) {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         _ = try bench.submit(TaskOwnerTests.spec(retries: 0, delivery: delivery))
         let first = try #require(bench.grant().first)
         bench.report(first.attempt, .released, from: Sample.thief)
@@ -35,7 +35,7 @@ import Testing
 
     @Test(arguments: Relation.allCases, outcomes.indices)
     func openTaskTakesOutcomesByTheTable(relation: Relation, outcome: Int) throws {
-        var (bench, current) = try Self.bench()
+        let (bench, current) = try Self.bench()
         let attempt = Self.attempt(current, relation)
         bench.report(attempt, Self.outcomes[outcome], from: Sample.thief)
         let expected: TaskStatus =
@@ -59,7 +59,7 @@ import Testing
     }
 
     @Test func outcomeIsSettledOnlyOnceItIsCommitted() throws {
-        var (bench, current) = try Self.bench()
+        let (bench, current) = try Self.bench()
         bench.install(view: 2, backups: [Sample.replica("b")])
         for outcome in [AttemptOutcome.failed(Sample.failure), .failed(Sample.failure), .completed([1]), .stopped] {
             bench.report(current, outcome, from: Sample.thief)
@@ -72,40 +72,40 @@ import Testing
     }
 
     @Test func secondOutcomeIsCountedOnceHoweverOftenItComes() throws {
-        var (bench, current) = try Self.bench()
+        let (bench, current) = try Self.bench()
         bench.report(current, .completed([1]), from: Sample.thief)
         bench.report(current, .completed([1]), from: Sample.thief)
         #expect(bench.owner.counters.duplicatesDiscarded == 0)
         for _ in 0..<3 { bench.report(Self.attempt(current, .earlier), .completed([2]), from: Sample.thief) }
         bench.report(Self.attempt(current, .later), .released, from: Sample.thief)
         #expect(bench.owner.counters.duplicatesDiscarded == 1)
-        let record = try #require(bench.owner.task(current.id))
+        let record = try #require(bench.task(current.id))
         #expect((record.result, record.duplicatesDiscarded) == ([1], 1))
     }
 
     @Test(arguments: [AttemptOutcome.stopped, .released, .failed(Sample.failure)])
     func cancelledTaskDoesNotComeBack(outcome: AttemptOutcome) throws {
-        var (bench, current) = try Self.bench()
+        let (bench, current) = try Self.bench()
         #expect(bench.cancel(current.id) == .requested)
         bench.report(current, outcome, from: Sample.thief)
         #expect(bench.status(current.id) == .cancelled)
     }
 
     @Test func successBeatsTheWishToCancel() throws {
-        var (bench, current) = try Self.bench()
+        let (bench, current) = try Self.bench()
         _ = bench.cancel(current.id)
         bench.report(current, .completed([1]), from: Sample.thief)
         #expect(bench.status(current.id) == .completed)
     }
 
     @Test func stoppedAtMostOnceTaskIsNotStartedAgain() throws {
-        var (bench, current) = try Self.bench(.atMostOnce)
+        let (bench, current) = try Self.bench(.atMostOnce)
         bench.report(current, .stopped, from: Sample.thief)
         #expect(bench.status(current.id) == .failed)
     }
 
     @Test func solitaryTaskOfAForgottenLedgerFreesTheNode() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.owner.slots.solitary = Sample.task(77)
         let attempt = AttemptID(ledger: LedgerID(9), id: Sample.task(77), token: Sample.token(1))
         bench.report(attempt, .completed([]))
@@ -124,7 +124,7 @@ import Testing
     }
 
     static func bench() -> OwnerBench {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         bench.effects = []
         bench.install(view: 2, term: 2, isHome: false, copy: copy())
@@ -139,7 +139,7 @@ import Testing
         _ = copy.append(.interrupted(first, Sample.token(1), isBlamed: false, at: Sample.at), in: .first)
         _ = copy.append(.leased(first, Sample.lease(2, at: Sample.node("old"))), in: .first)
         _ = copy.append(.leased(second, Sample.lease(1, at: Sample.node("old"))), in: .first)
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         bench.install(view: 2, term: 2, isHome: false, copy: copy)
         #expect(bench.owner.task(first)?.interruptions == 1)
@@ -148,7 +148,7 @@ import Testing
     }
 
     @Test func leasesOfMembersStayInDoubtAndThoseOfOthersAreVoid() {
-        var bench = Self.bench()
+        let bench = Self.bench()
         #expect(bench.status(Sample.task(2)) == .pending)
         #expect(bench.owner.task(Sample.task(2))?.interruptions == 1)
         #expect(bench.owner.readyCount == 2)
@@ -167,7 +167,7 @@ import Testing
     }
 
     @Test func ledgerThatStaysInAHigherTermKeepsItsCopy() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try #require(try bench.submit(TaskOwnerTests.spec()).first)
         bench.effects = []
         bench.install(view: 2, term: 2)
@@ -180,7 +180,7 @@ import Testing
     @Test func copyThatHasSeenAHigherTermIsGivenBack() {
         var copy = Self.copy()
         copy.see(Term(5))
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         bench.effects = []
         bench.install(view: 2, term: 2, copy: copy)
@@ -190,7 +190,7 @@ import Testing
     }
 
     @Test func unknownTasksAreAdoptedOnceAndOutcomesOfOpenOnesApplied() {
-        var bench = Self.bench()
+        let bench = Self.bench()
         let tail = [
             Sample.entry(1, 2),
             LedgerEntry(
@@ -215,7 +215,7 @@ import Testing
     /// What has ended is still there after its owner has left, for as long as its task said, or until newer ledgers are
     /// remembered instead.
     @Test(arguments: [false, true]) func foreignLedgerThatIsRememberedKeepsItsOutcomes(isReplaced: Bool) throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try #require(try bench.submit(TaskOwnerTests.spec()).first)
         _ = bench.cancel(id)
         let copy = bench.stepDown()
@@ -238,7 +238,7 @@ import Testing
     }
 
     @Test func foreignLedgerIsDrainedWhenAllIsArchived() {
-        var bench = Self.bench()
+        let bench = Self.bench()
         for number in 1...3 as ClosedRange<UInt64> {
             let isEarly = bench.isDrained()
             #expect(!isEarly)

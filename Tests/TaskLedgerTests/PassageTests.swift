@@ -16,7 +16,7 @@ import Testing
             _ = copy.append(.accepted(acceptance), in: Term(1))
         }
         _ = copy.append(.cancelled(Sample.task(3), at: Sample.at), in: Term(1))
-        var bench = OwnerBench(slots: 1, tasksPerStep: count)
+        let bench = OwnerBench(slots: 1, tasksPerStep: count)
         bench.stepDown()
         bench.effects = []
         bench.install(view: 2, term: 2, restsUntil: restsUntil, copy: copy)
@@ -24,7 +24,7 @@ import Testing
     }
 
     @Test func urgentTasksAreReachedFirst() {
-        var bench = Self.taken(perStep: 1)
+        let bench = Self.taken(perStep: 1)
         var order: [TaskID] = []
         while bench.owner.isPassing {
             for start in bench.turn().starts {
@@ -40,7 +40,7 @@ import Testing
 
     /// Whatever comes first, the step or the event, the end is the same.
     @Test(arguments: 1...10) func whatHappensMeanwhileIsDoneOnce(count: Int) throws {
-        var bench = Self.taken(perStep: count)
+        let bench = Self.taken(perStep: count)
         #expect(bench.cancel(Sample.task(7)) == .cancelled)
         #expect(bench.carryOut(.change(priority: .critical, delay: nil), for: Sample.task(6)) == .done)
         #expect(bench.carryOut(.change(priority: .low, delay: nil), for: Sample.task(9)) == .done)
@@ -56,17 +56,17 @@ import Testing
     }
 
     @Test func anEndIsNotToldBeforeItIsReached() throws {
-        var bench = Self.taken(perStep: 1)
-        let record = try #require(bench.owner.task(Sample.task(3)))
+        let bench = Self.taken(perStep: 1)
+        let record = try #require(bench.task(Sample.task(3)))
         #expect(record.status == .cancelled && !bench.owner.isTellable(record))
         bench.passAll()
         bench.collect()
-        #expect(bench.owner.isTellable(record))
+        #expect(bench.owner.isTellable(record) == true)
     }
 
     @Test func aLedgerMayLeaveInBetween() {
         for steps in 0...10 {
-            var bench = Self.taken(perStep: 1, restsUntil: steps % 2 == 0 ? nil : Sample.instant(3000))
+            let bench = Self.taken(perStep: 1, restsUntil: steps % 2 == 0 ? nil : Sample.instant(3000))
             for _ in 0..<steps { bench.owner.pass(at: bench.now) }
             bench.stepDown()
             #expect(bench.owner.readyCount == 0 && bench.owner.ready.count == 0 && bench.owner.readyOf.isEmpty)
@@ -82,7 +82,7 @@ import Testing
             acceptance.spec.priority = .high
             _ = copy.append(.accepted(acceptance), in: Term(1))
         }
-        var bench = OwnerBench(slots: 1, tasksPerStep: 10)
+        let bench = OwnerBench(slots: 1, tasksPerStep: 10)
         bench.stepDown()
         bench.install(view: 2, term: 2, copy: copy)
         var steps = 1
@@ -99,7 +99,7 @@ import Testing
         for number in 1...20 as ClosedRange<UInt64> {
             _ = copy.append(.accepted(Sample.acceptance(number)), in: Term(1))
         }
-        var bench = OwnerBench(tasksPerStep: 5)
+        let bench = OwnerBench(tasksPerStep: 5)
         bench.stepDown()
         for view in 2...9 as ClosedRange<UInt64> { bench.install(view: view, term: 2, copy: copy, isPassed: false) }
         #expect(bench.owner.isPassing && bench.owner.readyCount == 0)
@@ -118,7 +118,7 @@ import Testing
             return acceptance
         }
         _ = copy.append(.acceptedTogether(acceptances), in: Term(1))
-        var bench = OwnerBench(slots: 1, tasksPerStep: 1)
+        let bench = OwnerBench(slots: 1, tasksPerStep: 1)
         bench.stepDown()
         bench.install(view: 2, term: 2, copy: copy)
         let end = LedgerEvent.completed(

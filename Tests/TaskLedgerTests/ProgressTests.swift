@@ -7,7 +7,7 @@ import Testing
 @Suite struct ProgressTests {
     private static let worker = NodeID(name: Sample.name("w"), generation: Generation(7))
 
-    private static func lease(_ bench: inout OwnerBench) throws -> AttemptID {
+    private static func lease(_ bench: OwnerBench) throws -> AttemptID {
         let visit = WorkerVisit(worker: worker.name, silence: 5000, wanted: 1, taskTypes: ["t"])
         let given = bench.owner.lease(
             for: visit, as: worker, at: Sample.me.name, bytes: 1 << 20, now: bench.now, timestamp: Sample.at)
@@ -15,7 +15,7 @@ import Testing
     }
 
     private static func note(
-        _ bench: inout OwnerBench, _ attempt: AttemptID, _ fraction: Double? = nil, _ checkpoint: String? = nil,
+        _ bench: OwnerBench, _ attempt: AttemptID, _ fraction: Double? = nil, _ checkpoint: String? = nil,
         by holder: NodeID = worker
     ) -> AttemptNews.Answer? {
         let news = AttemptNews(
@@ -25,33 +25,33 @@ import Testing
     }
 
     @Test func theNextAttemptGoesOnWhereThisOneWas() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try bench.submit(TaskSpec(type: "t"))[0]
-        let first = try Self.lease(&bench)
-        #expect(Self.note(&bench, first, 0.5, "[1]") == .noted && Self.note(&bench, first, nil, "[2]") == .noted)
-        let shown = try #require(bench.owner.task(id).map(bench.owner.withProgress))
+        let first = try Self.lease(bench)
+        #expect(Self.note(bench, first, 0.5, "[1]") == .noted && Self.note(bench, first, nil, "[2]") == .noted)
+        let shown = try #require(bench.task(id).map { bench.owner.withProgress($0) })
         #expect(shown.progress?.thousandths == 500 && shown.checkpoint == Array("[2]".utf8))
         #expect(shown.lease?.isStarted == true)
 
         bench.owner.neverGiven([first], timestamp: Sample.at)
         #expect(bench.owner.leases.progress.isEmpty)
-        let second = try Self.lease(&bench)
+        let second = try Self.lease(bench)
         // The first one is over, and what it says does not count.
-        #expect(Self.note(&bench, first, 0.9, "[3]") == .stop(.lost))
-        #expect(Self.note(&bench, second, nil, nil, by: Sample.me) == .stop(.lost))
-        let record = try #require(bench.owner.task(id))
+        #expect(Self.note(bench, first, 0.9, "[3]") == .stop(.lost))
+        #expect(Self.note(bench, second, nil, nil, by: Sample.me) == .stop(.lost))
+        let record = try #require(bench.task(id))
         #expect(record.checkpoint == Array("[2]".utf8) && bench.owner.withProgress(record).progress == nil)
-        #expect(Self.note(&bench, second, nil, "") == .noted && bench.owner.task(id)?.checkpoint == [])
+        #expect(Self.note(bench, second, nil, "") == .noted && bench.owner.task(id)?.checkpoint == [])
     }
 
     @Test func whatIsCompletedNeedsNoCheckpointAndADeadLetterKeepsIts() throws {
         for isCompleted in [true, false] {
-            var bench = OwnerBench()
+            let bench = OwnerBench()
             var spec = TaskSpec(type: "t")
             spec.retry.maxRetries = 0
             let id = try bench.submit(spec)[0]
-            let attempt = try Self.lease(&bench)
-            #expect(Self.note(&bench, attempt, nil, "[1]") == .noted)
+            let attempt = try Self.lease(bench)
+            #expect(Self.note(bench, attempt, nil, "[1]") == .noted)
             let failure = TaskFailure(type: "e", message: "m", isRetryable: true)
             let report = AttemptReport(attempt: attempt, outcome: isCompleted ? .completed([0x31]) : .failed(failure))
             #expect(
@@ -64,12 +64,12 @@ import Testing
 
     /// Whoever gets on is no poison, however often its worker is killed. Who saves the same again does not get on.
     @Test func aTaskThatGetsOnIsNoPoison() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try bench.submit(TaskSpec(type: "t"))[0]
         func cutOff(saving checkpoint: String) throws {
-            let attempt = try Self.lease(&bench)
-            #expect(Self.note(&bench, attempt, nil, checkpoint) == .noted)
-            let record = try #require(bench.owner.task(id))
+            let attempt = try Self.lease(bench)
+            #expect(Self.note(bench, attempt, nil, checkpoint) == .noted)
+            let record = try #require(bench.task(id))
             let lease = try #require(record.lease)
             bench.owner.interrupt(record, lease, isBlamed: true, in: 0, timestamp: Sample.at)
         }
@@ -86,13 +86,13 @@ import Testing
 
     /// A worker that speaks of its work is there.
     @Test func aWorkerThatSaysSomethingIsNotSilent() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try bench.submit(TaskSpec(type: "t"))[0]
-        let attempt = try Self.lease(&bench)
+        let attempt = try Self.lease(bench)
         for _ in 1...4 {
             bench.now = bench.now + .milliseconds(4000)
             bench.wake()
-            #expect(Self.note(&bench, attempt, 0.5) == .noted)
+            #expect(Self.note(bench, attempt, 0.5) == .noted)
         }
         #expect(bench.owner.task(id)?.lease?.token == attempt.token)
         bench.now = bench.now + .milliseconds(5100)

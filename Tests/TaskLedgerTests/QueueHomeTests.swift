@@ -174,7 +174,7 @@ import Testing
     }
 
     @Test func without_credits_nothing_starts_and_each_start_uses_one() throws {
-        var bench = OwnerBench(slots: 4)
+        let bench = OwnerBench(slots: 4)
         bench.owner.setRules(["q": QueueRules(hasConcurrency: true)])
         for _ in 0..<4 { _ = try bench.submit(Self.spec()) }
         _ = try bench.submit(TaskOwnerTests.spec())
@@ -201,40 +201,40 @@ import Testing
     }
 
     @Test func old_credits_are_given_back_and_a_view_voids_all() throws {
-        var bench = OwnerBench(slots: 4)
+        let bench = OwnerBench(slots: 4)
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         _ = try bench.submit(Self.spec())
-        func borrow(_ bench: inout OwnerBench) throws -> CreditClaim {
+        func borrow(_ bench: OwnerBench) throws -> CreditClaim {
             let claim = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
             bench.owner.take(
                 CreditLoan(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now,
                 at: bench.now)
             return claim
         }
-        _ = try borrow(&bench)
+        _ = try borrow(bench)
         bench.now += Limits.creditLife
         #expect(bench.turn().starts.isEmpty)
-        #expect(try borrow(&bench).unused == 1)
+        #expect(try borrow(bench).unused == 1)
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         #expect(bench.turn().starts.isEmpty)
-        #expect(try borrow(&bench).unused == 0)
+        #expect(try borrow(bench).unused == 0)
         #expect(bench.turn().starts.count == 1)
     }
 
     @Test func a_home_that_does_not_answer_is_asked_again_and_why_says_so() throws {
-        var bench = OwnerBench(slots: 4)
+        let bench = OwnerBench(slots: 4)
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         let id = try bench.submit(Self.spec())[0]
         let claim = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
         bench.owner.take(nil, of: "q", number: claim.number, sent: bench.now, at: bench.now)
-        #expect(bench.owner.waitCause(of: try #require(bench.owner.task(id)), at: bench.now) == .queueLimited(.noHome))
+        #expect(bench.owner.waitCause(of: try #require(bench.task(id)), at: bench.now) == .queueLimited(.noHome))
         #expect(bench.owner.claims(spare: 1, at: bench.now).isEmpty)
         bench.now += Limits.claimPause
         #expect(bench.owner.claims(spare: 1, at: bench.now).count == 1)
     }
 
     @Test func a_task_that_waits_for_the_next_credit_says_so() throws {
-        var bench = OwnerBench(slots: 4)
+        let bench = OwnerBench(slots: 4)
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         let ids = try bench.submit(Self.spec()) + bench.submit(Self.spec())
         let claim = try #require(bench.owner.claims(spare: 2, at: bench.now).first)
@@ -242,11 +242,11 @@ import Testing
             CreditLoan(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now, at: bench.now)
         #expect(bench.turn().starts.count == 1)
         #expect(
-            bench.owner.waitCause(of: try #require(bench.owner.task(ids[1])), at: bench.now) == .queueLimited(.rate))
+            bench.owner.waitCause(of: try #require(bench.task(ids[1])), at: bench.now) == .queueLimited(.rate))
     }
 
     @Test func thieves_need_credits_too() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         for _ in 0..<6 { _ = try bench.submit(Self.spec()) }
         #expect(bench.grant(4).isEmpty)

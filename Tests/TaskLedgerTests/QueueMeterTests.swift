@@ -17,7 +17,7 @@ import Testing
     }
 
     @Test func an_owner_measures_what_its_tasks_do() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         func spec(_ delay: UInt64 = 0) -> TaskSpec {
             var spec = TaskOwnerTests.spec()
             spec.queue = "mail"
@@ -37,7 +37,7 @@ import Testing
         bench.report(next.attempt, .failed(Sample.finalFailure))
         bench.owner.slotsFree(1)
         _ = bench.turn()
-        let told = try #require(bench.owner.statistics(of: "mail", at: bench.now))
+        let told = try #require(bench.statistics(of: "mail", at: bench.now))
         #expect(told.arrivals == 3)
         #expect(told.completions == 2)
         #expect(told.waits.total == 3)
@@ -52,7 +52,7 @@ import Testing
 
     /// What another node has taken waits until it begins there.
     @Test func what_is_granted_waits_for_its_beginning() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = TaskOwnerTests.spec()
         spec.queue = "mail"
         _ = try bench.submit(spec)
@@ -61,13 +61,13 @@ import Testing
         bench.now += .milliseconds(700)
         bench.owner.began([attempt], at: bench.now, timestamp: Sample.at)
         bench.owner.began([attempt], at: bench.now + .seconds(9), timestamp: Sample.at)
-        let waits = try #require(bench.owner.statistics(of: "mail", at: bench.now)).waits
+        let waits = try #require(bench.statistics(of: "mail", at: bench.now)).waits
         #expect(waits.total == 1)
         #expect(abs(try #require(waits.quantile(0.5)).secondsValue - 0.7) < 0.05)
     }
 
     @Test func what_its_queue_holds_back_waits_too_but_not_what_is_paused() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = TaskOwnerTests.spec()
         spec.queue = "mail"
         bench.owner.setRules(["mail": QueueRules(hasRate: true)])
@@ -80,7 +80,7 @@ import Testing
     }
 
     @Test func only_so_many_queues_are_measured_and_idle_ones_make_room() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 10_000)
+        let bench = OwnerBench(slots: 1, maxQueued: 10_000)
         func submit(_ number: Int) throws {
             var spec = TaskOwnerTests.spec()
             spec.queue = "q\(number)"

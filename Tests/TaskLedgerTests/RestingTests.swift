@@ -19,7 +19,7 @@ import Testing
     }
 
     private static func takeover(rests: Duration? = rest, slots: Int = 8) -> OwnerBench {
-        var bench = OwnerBench(slots: slots)
+        let bench = OwnerBench(slots: slots)
         bench.stepDown()
         bench.effects = []
         bench.install(view: 2, term: 2, restsUntil: rests.map { bench.now + $0 }, copy: inherited())
@@ -27,7 +27,7 @@ import Testing
     }
 
     @Test func nothingInheritedStartsOrIsGrantedBeforeItsTime() throws {
-        var bench = Self.takeover()
+        let bench = Self.takeover()
         let end = bench.now + Self.rest
         #expect(bench.owner.restsUntil(Sample.ledger) == end)
         #expect(bench.owner.restingCount == 4)
@@ -55,7 +55,7 @@ import Testing
 
     @Test func aLedgerThatNeedNotRestStartsAtOnce() {
         for rest in [nil, Duration.zero, .milliseconds(-5)] {
-            var bench = Self.takeover(rests: rest)
+            let bench = Self.takeover(rests: rest)
             let started = bench.turn().starts.count
             #expect(started == 4)
             #expect(bench.owner.restsUntil(Sample.ledger) == nil)
@@ -64,7 +64,7 @@ import Testing
 
     /// An outcome needs no clock: it is taken while the task rests, and the task does not start afterwards.
     @Test func outcomesAndWishesAreTakenWhileTasksRest() throws {
-        var bench = Self.takeover()
+        let bench = Self.takeover()
         let gone = AttemptID(ledger: Sample.ledger, id: Sample.task(5), token: Sample.token(1))
         bench.report(gone, .completed([1]), from: Sample.node("gone"))
         #expect(bench.status(Sample.task(5)) == .completed)
@@ -78,8 +78,9 @@ import Testing
     }
 
     /// As long as the former primary may start tasks it also tells that they wait.
-    @Test func whatIsDecidedInTheMeantimeIsToldAfterwards() throws {
-        var bench = Self.takeover()
+    @Test(arguments: [false, true])
+    func whatIsDecidedInTheMeantimeIsToldAfterwards(isDeposed: Bool) throws {
+        let bench = Self.takeover()
         _ = bench.turn()
         let gone = AttemptID(ledger: Sample.ledger, id: Sample.task(5), token: Sample.token(1))
         bench.report(gone, .completed([1]), from: Sample.node("gone"))
@@ -96,15 +97,17 @@ import Testing
         }
         #expect(told(bench.turn().others).isEmpty)
         for id in [Sample.task(1), Sample.task(5)] {
-            let record = try #require(bench.owner.task(id))
+            let record = try #require(bench.task(id))
             #expect(record.status.isFinal && !bench.owner.isTellable(record))
         }
 
-        var deposed = bench
-        deposed.stepDown()
-        #expect(deposed.owner.uncommittedEnds.isEmpty)
-        let unconfirmed = deposed.effects.count { if case .unconfirmed = $0 { true } else { false } }
-        #expect(unconfirmed == 2, "it is somebody else's to tell now")
+        if isDeposed {
+            bench.stepDown()
+            #expect(bench.owner.uncommittedEnds.isEmpty)
+            let unconfirmed = bench.effects.count { if case .unconfirmed = $0 { true } else { false } }
+            #expect(unconfirmed == 2, "it is somebody else's to tell now")
+            return
+        }
 
         bench.now += Self.rest
         bench.wake()
@@ -115,7 +118,7 @@ import Testing
     }
 
     @Test func whatBecomesReadyInTheMeantimeRestsToo() throws {
-        var bench = Self.takeover()
+        let bench = Self.takeover()
         // A new task in a resting ledger, and one that the thief gives back.
         let ids = try bench.submit(TaskOwnerTests.spec())
         let held = AttemptID(ledger: Sample.ledger, id: Sample.task(4), token: Sample.token(1))
@@ -133,7 +136,7 @@ import Testing
         var acceptance = Sample.acceptance(1)
         acceptance.expires = Sample.instant(1500)
         _ = copy.append(.accepted(acceptance), in: Term(1))
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         bench.install(view: 2, term: 2, restsUntil: bench.now + Self.rest, copy: copy)
         bench.now = Sample.instant(1500)
@@ -147,7 +150,7 @@ import Testing
 
     /// Another of the node's ledgers is not held up.
     @Test func onlyTheInheritedLedgerRests() throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         let own = try bench.submit(TaskOwnerTests.spec())
         let other = LedgerID(2)
         var copy = LedgerCopy(id: other)
@@ -164,7 +167,7 @@ import Testing
     }
 
     @Test func aRestEndsEarlierWhenItIsKnownThatNobodyIsWaitedFor() {
-        var bench = Self.takeover()
+        let bench = Self.takeover()
         let now = bench.now
         bench.owner.shortenRests({ _ in now + .milliseconds(100) }, at: now)
         #expect(bench.owner.restsUntil(Sample.ledger) == now + .milliseconds(100))
@@ -176,7 +179,7 @@ import Testing
 
     /// The next view may know more: and a ledger that is being served does not begin to rest.
     @Test func theNextViewShortensARestAndBeginsNone() {
-        var bench = Self.takeover()
+        let bench = Self.takeover()
         bench.install(view: 3, term: 2, restsUntil: bench.now + .seconds(9))
         #expect(bench.owner.restsUntil(Sample.ledger) == bench.now + Self.rest)
         bench.install(view: 4, term: 2)
@@ -187,7 +190,7 @@ import Testing
     }
 
     @Test func aRestingLedgerThatGoesToAnotherLeavesNothingBehind() {
-        var bench = Self.takeover()
+        let bench = Self.takeover()
         bench.stepDown()
         #expect(bench.owner.readyCount == 0)
         #expect(bench.owner.restingCount == 0)
@@ -209,7 +212,7 @@ import Testing
 
     /// A thief is removed from the view: what it had not begun, it may still begin for a while.
     @Test func whatARemovedMemberHeldRestsAlthoughItsLedgerDoesNot() throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         let ids = try bench.submit(TaskOwnerTests.spec(), TaskOwnerTests.spec(), TaskOwnerTests.spec())
         let granted = bench.grant(3)
         #expect(!granted.isEmpty)
@@ -231,7 +234,7 @@ import Testing
     }
 
     @Test(arguments: [true, false]) func aRevokedLeaseOfATaskThatIsOverLeavesNothing(isCancelled: Bool) throws {
-        var bench = OwnerBench(slots: 0)
+        let bench = OwnerBench(slots: 0)
         let ids = try bench.submit(TaskOwnerTests.spec(delivery: isCancelled ? .atLeastOnce : .atMostOnce))
         #expect(bench.grant(1).count == 1)
         if isCancelled { _ = bench.cancel(ids[0]) }
@@ -243,7 +246,7 @@ import Testing
 
     /// The primary that voided the lease dies before the rest is over: the next one knows of it from the task's history.
     @Test(arguments: [true, false]) func aRestOutlivesThePrimaryThatBeganIt(hasEnded: Bool) throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         let held = try bench.submit(TaskOwnerTests.spec(delivery: hasEnded ? .atMostOnce : .atLeastOnce))[0]
         #expect(bench.grant(1).count == 1)
         let free = try bench.submit(TaskOwnerTests.spec())[0]
@@ -267,7 +270,7 @@ import Testing
 
     /// It expired while it ran, was interrupted, and its rest is over: it has ended, and a new run of it waits for nothing.
     @Test func aTaskThatExpiredBeforeItHasRestedCanBeRunAgain() throws {
-        var bench = OwnerBench(slots: 8)
+        let bench = OwnerBench(slots: 8)
         var spec = TaskOwnerTests.spec()
         spec.expiry = 1000
         let id = try bench.submit(spec)[0]
@@ -292,7 +295,7 @@ import Testing
     /// Both the ledger and the lease: the longer rest holds.
     @Test func aRevokedLeaseOfARestingLedgerWaitsForBoth() {
         for (ledger, lease) in [(500, 900), (900, 500)] {
-            var bench = OwnerBench(slots: 8)
+            let bench = OwnerBench(slots: 8)
             bench.stepDown()
             let now = bench.now
             bench.install(
@@ -316,7 +319,7 @@ import Testing
         for number in 1...20_000 as ClosedRange<UInt64> {
             _ = copy.append(.accepted(Sample.acceptance(number)), in: Term(1))
         }
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         _ = bench.owner.install(
             viewNumber: 2,
             roles: [

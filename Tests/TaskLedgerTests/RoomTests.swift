@@ -12,7 +12,7 @@ import Testing
     }
 
     @Test func bytesAreBoundedAsWellAsTheNumber() throws {
-        var bench = OwnerBench(slots: 1, maxQueuedBytes: 10_000)
+        let bench = OwnerBench(slots: 1, maxQueuedBytes: 10_000)
         let small = Self.spec(bytes: 10)
         let large = Self.spec(bytes: 8_000)
         #expect(bench.owner.fitting([large, small, large]) == 2)
@@ -31,7 +31,7 @@ import Testing
     }
 
     @Test func theTimeToComeBackFollowsFromTheRateAtWhichTasksEnd() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 3, hasRegistry: false)
+        let bench = OwnerBench(slots: 1, maxQueued: 3, hasRegistry: false)
         let spec = TaskOwnerTests.spec()
         #expect(bench.owner.retryAfter([spec]) == 1, "there is room")
         _ = try bench.submit(spec, spec, spec)
@@ -72,7 +72,7 @@ import Testing
     @Test(arguments: [true, false]) func outcomesAreBoundedInBytesAndWhatNobodyElseKeepsIsCounted(hasRegistry: Bool)
         throws
     {
-        var bench = OwnerBench(slots: 1, maxQueued: 100_000, hasRegistry: hasRegistry)
+        let bench = OwnerBench(slots: 1, maxQueued: 100_000, hasRegistry: hasRegistry)
         let result = Array(repeating: UInt8(ascii: "1"), count: Limits.outcomeBytes / 4)
         var ids: [TaskID] = []
         for _ in 0..<6 {
@@ -93,7 +93,7 @@ import Testing
 
     /// A registry that is away for long costs results, and no room for tasks.
     @Test func outcomesThatTheRegistryLacksAreBoundedAndKeepNoTaskOut() throws {
-        var bench = OwnerBench(slots: 1, maxQueued: 1, maxQueuedBytes: 10_000)
+        let bench = OwnerBench(slots: 1, maxQueued: 1, maxQueuedBytes: 10_000)
         let result = Array(repeating: UInt8(ascii: "1"), count: Limits.outcomeBytes / 2)
         var ids: [TaskID] = []
         for _ in 0..<3 {

@@ -8,20 +8,20 @@ import Testing
     static let shard = KeyShard(of: "k", in: .idempotency)
     static let moves = [ShardMove(shard: shard, to: LedgerID(2))]
 
-    private func shipments(_ bench: inout OwnerBench) -> [KeyShipment] {
+    private func shipments(_ bench: OwnerBench) -> [KeyShipment] {
         bench.collect()
-        upkeep(&bench)
+        upkeep(bench)
         defer { bench.effects = [] }
         return bench.effects.compactMap { if case .ship(let shipment) = $0 { shipment } else { nil } }
     }
 
-    private func upkeep(_ bench: inout OwnerBench) {
+    private func upkeep(_ bench: OwnerBench) {
         bench.owner.lookAfterReplicas(
             candidates: [], copies: 1, at: bench.now, isLinked: { _ in true }, into: &bench.effects)
     }
 
-    private func isSaid(_ bench: inout OwnerBench) -> Bool {
-        upkeep(&bench)
+    private func isSaid(_ bench: OwnerBench) -> Bool {
+        upkeep(bench)
         defer { bench.effects = [] }
         return bench.effects.contains { effect in
             if case .shardsShipped(Sample.ledger, Term(1), Self.moves, view: 3) = effect { true } else { false }
@@ -29,24 +29,24 @@ import Testing
     }
 
     @Test func freezeShipTellOpen() throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         _ = try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(1))
         bench.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
         #expect(throws: KeyedRefusal.moving) {
             try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(2))
         }
-        let shipment = try #require(shipments(&bench).first)
+        let shipment = try #require(shipments(bench).first)
         #expect(shipment.bindings.map(\.task) == [Sample.task(1)] && shipment.to == LedgerID(2) && shipment.view == 3)
-        #expect(!isSaid(&bench), "not before the keys are bound")
+        #expect(!isSaid(bench), "not before the keys are bound")
         bench.owner.shipped(shipment, isBound: false, into: &bench.effects)
-        let again = try #require(shipments(&bench).first)
+        let again = try #require(shipments(bench).first)
         #expect(again == shipment)
         bench.owner.shipped(again, isBound: true, into: &bench.effects)
-        #expect(isSaid(&bench))
-        #expect(isSaid(&bench), "a voter may have missed it")
+        #expect(isSaid(bench))
+        #expect(isSaid(bench), "a voter may have missed it")
 
         // The other home, which opens with the next view.
-        var other = OwnerBench()
+        let other = OwnerBench()
         other.install(view: 3)
         let toMine = KeyShipment(from: LedgerID(9), view: 3, to: Sample.ledger, bindings: shipment.bindings)
         let isTaken = other.owner.take(toMine, request: 5)
@@ -62,37 +62,37 @@ import Testing
     }
 
     @Test func withoutKeysNothingIsShipped() {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         bench.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
-        #expect(shipments(&bench).isEmpty)
-        #expect(isSaid(&bench))
+        #expect(shipments(bench).isEmpty)
+        #expect(isSaid(bench))
     }
 
     @Test func anotherViewBeginsAnew() throws {
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         _ = try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(1))
         bench.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
-        let shipment = try #require(shipments(&bench).first)
+        let shipment = try #require(shipments(bench).first)
         bench.install(view: 4, shards: KeyedSubmissionTests.allShards)
         #expect(
             try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(2)) == [
                 .repeated(Sample.task(1))
             ])
         bench.owner.shipped(shipment, isBound: true, into: &bench.effects)
-        #expect(!isSaid(&bench))
+        #expect(!isSaid(bench))
     }
 
     @Test func whatWasAcceptedBeforeHasToBeCommittedFirst() throws {
         let backup = Sample.replica("b")
-        var bench = KeyedSubmissionTests.bench(backups: [backup])
+        let bench = KeyedSubmissionTests.bench(backups: [backup])
         _ = try bench.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(1))
         bench.install(view: 3, backups: [backup], shards: KeyedSubmissionTests.allShards, moves: Self.moves)
-        #expect(shipments(&bench).isEmpty)
+        #expect(shipments(bench).isEmpty)
     }
 
     @Test func anOpenOrderKeepsItsShard() throws {
         let shard = KeyShard(of: "o", in: .ordering)
-        var bench = KeyedSubmissionTests.bench()
+        let bench = KeyedSubmissionTests.bench()
         _ = try bench.submitKeyed(KeyedSubmissionTests.spec(order: "o"), id: Sample.task(1))
         bench.install(
             view: 3, shards: KeyedSubmissionTests.allShards, moves: [ShardMove(shard: shard, to: LedgerID(2))])
@@ -104,7 +104,7 @@ import Testing
             bench.report(try #require(bench.turn().starts.first).attempt, .completed([]))
             bench.collect()
         }
-        upkeep(&bench)
+        upkeep(bench)
         #expect(throws: KeyedRefusal.moving) {
             try bench.submitKeyed(KeyedSubmissionTests.spec(order: "o"), id: Sample.task(3))
         }

@@ -38,7 +38,7 @@ import Testing
 
     @Test func another_backup_is_chosen_and_the_slow_one_released() throws {
         let candidates = ["b", "c", "d"].map { Sample.replica($0) }
-        var bench = OwnerBench(backups: [candidates[0]])
+        let bench = OwnerBench(backups: [candidates[0]])
         for _ in 0..<Limits.slowAnswers {
             bench.owner.ledgers[0].primary.slow.answered(
                 candidates[0].name, after: .seconds(1), distance: .zero, at: bench.now)

@@ -120,11 +120,11 @@ import Testing
 /// Why a task does not run.
 @Suite struct ExplainingTests {
     private static func cause(_ bench: OwnerBench, _ id: TaskID) throws -> WaitCause {
-        bench.owner.waitCause(of: try #require(bench.owner.task(id)), at: bench.now)
+        bench.owner.waitCause(of: try #require(bench.task(id)), at: bench.now)
     }
 
     @Test func everyCauseHasItsName() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var late = TaskOwnerTests.spec()
         late.delay = 1000
         let ids = try bench.submit(
@@ -148,7 +148,7 @@ import Testing
     }
 
     @Test func whatWasTakenOverRests() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.stepDown()
         var copy = LedgerCopy(id: Sample.ledger)
         _ = copy.append(.accepted(Sample.acceptance(1)), in: Term(1))
@@ -158,7 +158,7 @@ import Testing
     }
 
     @Test func aCountAheadHasABound() throws {
-        var bench = OwnerBench(maxQueued: 100_000)
+        let bench = OwnerBench(maxQueued: 100_000)
         for _ in 0...Limits.countedAhead { _ = try bench.submit(TaskOwnerTests.spec(8)) }
         let id = try #require(try bench.submit(TaskOwnerTests.spec(1)).first)
         #expect(try Self.cause(bench, id) == .behind(Limits.countedAhead, isMore: true))

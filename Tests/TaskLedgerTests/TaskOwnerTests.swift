@@ -4,7 +4,7 @@ import Testing
 @testable import ApusTaskLedger
 
 /// The owner's machine: submissions, starts, grants, upkeep. Without backups everything is committed at once.
-struct OwnerBench {
+final class OwnerBench {
     var owner: TaskOwner
     var effects: [OwnerEffect] = []
     var now = Sample.instant(1000)
@@ -21,7 +21,7 @@ struct OwnerBench {
     }
 
     /// Installs a view, and does what the next turn would begin with.
-    mutating func install(
+    func install(
         view: UInt64 = 1, term: UInt64 = 1, backups: [StoreHolder] = [], members: [NodeID] = [Sample.me, Sample.thief],
         isHome: Bool = true, isRemembered: Bool = false, restsUntil: Instant? = nil, leaseRestsUntil: Instant? = nil,
         formerRests: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,
@@ -40,17 +40,17 @@ struct OwnerBench {
         if isPassed { owner.pass(at: now) }
     }
 
-    mutating func wake() { owner.wake(at: now, timestamp: Sample.at) }
+    func wake() { owner.wake(at: now, timestamp: Sample.at) }
 
     /// In so many steps, each of which a turn would do.
-    mutating func passAll() { while owner.isPassing { owner.pass(at: now) } }
+    func passAll() { while owner.isPassing { owner.pass(at: now) } }
 
-    mutating func submit(_ specs: TaskSpec...) throws -> [TaskID] {
+    func submit(_ specs: TaskSpec...) throws -> [TaskID] {
         try owner.submit(specs, request: 1, at: now, microseconds: 1)
     }
 
     /// Starts what can be started. Returns what was started by now, and everything else that was wanted.
-    mutating func turn() -> (starts: [Assignment], others: [OwnerEffect]) {
+    func turn() -> (starts: [Assignment], others: [OwnerEffect]) {
         owner.startReady(at: now, timestamp: Sample.at, into: &effects)
         owner.collectAtOnce(into: &effects)
         defer { effects = [] }
@@ -65,14 +65,14 @@ struct OwnerBench {
         return result
     }
 
-    mutating func report(_ attempt: AttemptID, _ outcome: AttemptOutcome, from executor: NodeID = Sample.me) {
+    func report(_ attempt: AttemptID, _ outcome: AttemptOutcome, from executor: NodeID = Sample.me) {
         owner.take(
             AttemptReport(attempt: attempt, outcome: outcome), from: executor, at: now, timestamp: Sample.at,
             into: &effects)
     }
 
     /// Grants up to `limit` tasks to the thief.
-    mutating func grant(_ limit: Int = 1, minimum: Priority = .low, bytes: Int = 1 << 20) -> [Assignment] {
+    func grant(_ limit: Int = 1, minimum: Priority = .low, bytes: Int = 1 << 20) -> [Assignment] {
         _ = owner.grant(
             to: Sample.thief, slots: 64, limit: limit, minimumPriority: minimum, bytes: bytes, at: now,
             timestamp: Sample.at)
@@ -85,41 +85,48 @@ struct OwnerBench {
 
     /// Returns what the next primary takes over.
     @discardableResult
-    mutating func stepDown() -> LedgerCopy? {
+    func stepDown() -> LedgerCopy? {
         owner.stepDown(Sample.ledger, into: &effects)
         return effects.compactMap { if case .deposed(let copy) = $0 { copy } else { nil } }.last
     }
-    mutating func collect() { owner.collectAtOnce(into: &effects) }
-    mutating func adopt(_ tail: [LedgerEntry]) {
+    func collect() { owner.collectAtOnce(into: &effects) }
+    func adopt(_ tail: [LedgerEntry]) {
         owner.adopt(tail, into: Sample.ledger, at: now, effects: &effects)
     }
 
-    mutating func cancel(_ id: TaskID) -> CancelDecision {
+    func cancel(_ id: TaskID) -> CancelDecision {
         owner.cancel(id, request: 2, timestamp: Sample.at, into: &effects)
     }
 
-    mutating func archived(_ id: TaskID) {
+    func archived(_ id: TaskID) {
         if let token = owner.task(id)?.resultToken { owner.archived(id, under: token) }
     }
 
-    mutating func carryOut(_ wish: TaskWish, for id: TaskID) -> WishDecision {
+    func carryOut(_ wish: TaskWish, for id: TaskID) -> WishDecision {
         owner.carryOut(wish, for: id, request: 3, at: now, timestamp: Sample.at)
     }
 
     /// Whether a look after the replicas finds that the ledger has drained.
-    mutating func isDrained() -> Bool {
+    func isDrained() -> Bool {
         effects = []
         owner.lookAfterReplicas(candidates: [], copies: 2, at: now, isLinked: { _ in true }, into: &effects)
         return effects.contains { if case .drained(Sample.ledger, Term(2), view: 2) = $0 { true } else { false } }
     }
 
     /// Offers entries that only another replica has; true once they are adopted and committed.
-    mutating func isAdopted(_ tail: [LedgerEntry]) -> Bool {
+    func isAdopted(_ tail: [LedgerEntry]) -> Bool {
         effects = []
         owner.adopt(tail, into: Sample.ledger, request: 4, at: now, effects: &effects)
         owner.collectAtOnce(into: &effects)
         return effects.contains { if case .accepted(request: 4) = $0 { true } else { false } }
     }
+
+    // `#require` copies what a function is called on, and an owner cannot be copied.
+    func task(_ id: TaskID) -> TaskRecord? { owner.task(id) }
+    func copy(of ledger: LedgerID) -> LedgerCopy? { owner.copy(of: ledger) }
+    func workflow(_ root: TaskID) -> [TaskRecord]? { owner.workflow(root) }
+    func statistics(of queue: String, at now: Instant) -> QueueStatistics? { owner.statistics(of: queue, at: now) }
+    var nextAlarm: Instant? { owner.nextAlarm }
 
     func status(_ id: TaskID) -> TaskStatus? { owner.task(id)?.status }
 }
@@ -134,7 +141,7 @@ struct OwnerBench {
     }
 
     @Test func submissionIsAllOrNothingAndRefusedWhenFull() throws {
-        var bench = OwnerBench(maxQueued: 2)
+        let bench = OwnerBench(maxQueued: 2)
         #expect(throws: OwnerRefusal.full) { try bench.submit(Self.spec(), Self.spec(), Self.spec()) }
         #expect(bench.owner.openCount == 0)
         #expect(try bench.submit(Self.spec(), Self.spec()).count == 2)
@@ -144,7 +151,7 @@ struct OwnerBench {
     }
 
     @Test func acceptedIsSaidOnlyWhenBackupsHoldIt() throws {
-        var bench = OwnerBench(backups: [Sample.replica("b")])
+        let bench = OwnerBench(backups: [Sample.replica("b")])
         _ = try bench.submit(Self.spec())
         #expect(bench.turn().others.isEmpty)
         bench.stepDown()
@@ -157,7 +164,7 @@ struct OwnerBench {
     /// The least loaded nodes may be those with full disks.
     @Test func otherLearnersAreTriedAfterThoseThatFailed() throws {
         let candidates = ["b", "c", "d"].map { Sample.replica($0) }
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         for next in candidates + candidates.prefix(2) {
             let now = bench.now
             bench.owner.lookAfterReplicas(
@@ -169,7 +176,7 @@ struct OwnerBench {
     }
 
     @Test func bestPriorityStartsFirstAsLongAsSlotsAreFree() throws {
-        var bench = OwnerBench(slots: 2)
+        let bench = OwnerBench(slots: 2)
         let ids = try bench.submit(Self.spec(1), Self.spec(10), Self.spec(5))
         #expect(bench.turn().starts.map(\.id) == [ids[1], ids[2]])
         bench.owner.slotsFree(1)
@@ -178,7 +185,7 @@ struct OwnerBench {
     }
 
     @Test func startThatMustNotBeRepeatedWaitsForItsCommit() throws {
-        var bench = OwnerBench(backups: [Sample.replica("b")])
+        let bench = OwnerBench(backups: [Sample.replica("b")])
         let ids = try bench.submit(Self.spec(10, delivery: .atMostOnce), Self.spec(1))
         #expect(bench.turn().starts.map(\.id) == [ids[1]])
         #expect(bench.owner.slots.reserved == 1)
@@ -188,7 +195,7 @@ struct OwnerBench {
     }
 
     @Test func pausedOwnerStartsAndGrantsNothing() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         _ = try bench.submit(Self.spec())
         bench.owner.isPaused = true
         #expect(bench.turn().starts.isEmpty)
@@ -196,7 +203,7 @@ struct OwnerBench {
     }
 
     @Test func everySecondTaskIsGrantedAndTheNextOneKept() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let ids = try bench.submit(Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec())
         #expect(bench.grant(9).map(\.id) == [ids[1], ids[3]])
         #expect(bench.owner.readyCount == 3)
@@ -204,13 +211,13 @@ struct OwnerBench {
     }
 
     @Test func onlyReadyTaskIsGranted() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let ids = try bench.submit(Self.spec())
         #expect(bench.grant().map(\.id) == ids)
     }
 
     @Test func grantIsBoundedByPriorityAndBytes() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let ids = try bench.submit(
             Self.spec(9), Self.spec(9, payload: 600), Self.spec(9), Self.spec(9, payload: 600), Self.spec(2),
             Self.spec(2))
@@ -220,12 +227,12 @@ struct OwnerBench {
     }
 
     @Test func failedAttemptRestsWithinTheBoundsOfItsBackoff() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         let id = try #require(try bench.submit(Self.spec(retries: 2)).first)
         for retry in 1...2 as ClosedRange<Int64> {
             let start = try #require(bench.turn().starts.first)
             bench.report(start.attempt, .failed(Sample.failure))
-            let due = try #require(bench.owner.task(id)?.due)
+            let due = try #require(bench.task(id)?.due)
             #expect(((due - bench.now).milliseconds) >= 800 << (retry - 1))
             #expect(((due - bench.now).milliseconds) <= 1200 << (retry - 1))
             #expect(bench.owner.nextAlarm == due)
@@ -241,7 +248,7 @@ struct OwnerBench {
     }
 
     @Test(arguments: [false, true]) func finalFailureIsNotRetried(isRetryable: Bool) throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         let id = try #require(
             try bench.submit(Self.spec(retries: 5, delivery: isRetryable ? .atMostOnce : .atLeastOnce)).first)
         let start = try #require(bench.turn().starts.first)
@@ -250,7 +257,7 @@ struct OwnerBench {
     }
 
     @Test func taskThatIsNotStartedInTimeExpires() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var spec = Self.spec()
         spec.expiry = 100
         let ids = try bench.submit(spec, spec)
@@ -262,7 +269,7 @@ struct OwnerBench {
     }
 
     @Test func taskThatIsGivenBackTooLateExpires() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         var spec = Self.spec()
         spec.expiry = 100
         let id = try #require(try bench.submit(spec).first)
@@ -277,7 +284,7 @@ struct OwnerBench {
     }
 
     @Test func delayedTaskIsReadyWhenItIsDue() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         var spec = Self.spec()
         spec.delay = 50
         let id = try #require(try bench.submit(spec).first)
@@ -288,7 +295,7 @@ struct OwnerBench {
     }
 
     @Test func cancellationInEveryState() throws {
-        var bench = OwnerBench(slots: 1)
+        let bench = OwnerBench(slots: 1)
         var delayed = Self.spec()
         delayed.delay = 1000
         let ids = try bench.submit(Self.spec(), Self.spec(), delayed)
@@ -309,7 +316,7 @@ struct OwnerBench {
     }
 
     @Test func suspectedPoisonRunsAloneAndIsGivenUpInTheEnd() throws {
-        var bench = OwnerBench(slots: 2)
+        let bench = OwnerBench(slots: 2)
         let id = try #require(try bench.submit(Self.spec(10)).first)
         for round in 0..<Limits.interruptions {
             bench.owner.slotsFree(2)
@@ -321,7 +328,7 @@ struct OwnerBench {
             }
             let start = try #require(bench.turn().starts.first)
             #expect(start.isSolitary == isAlone)
-            let record = try #require(bench.owner.task(id))
+            let record = try #require(bench.task(id))
             let lease = try #require(record.lease)
             bench.owner.interrupt(record, lease, isBlamed: true, in: 0, timestamp: Sample.at)
         }
@@ -333,7 +340,7 @@ struct OwnerBench {
     /// The start of what was inherited waits until it is committed: it might be what took the process down.
     @Test func inheritedStartsWaitForTheirCommit() throws {
         for backups in [[], [Sample.replica("b")]] {
-            var bench = OwnerBench(slots: 2)
+            let bench = OwnerBench(slots: 2)
             let old = try bench.submit(Self.spec(10))
             bench.install(view: 2, term: 2, backups: backups)
             let new = try bench.submit(Self.spec(5))

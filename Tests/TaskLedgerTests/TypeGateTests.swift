@@ -10,7 +10,7 @@ import Testing
     private static func bench(slots: Int = 8, _ rules: TypeRules, served: Set<String> = ["t", "u"]) -> OwnerBench {
         var settings = TaskOwner.Settings(slots: slots)
         settings.taskTypes = served
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         bench.install()
         bench.owner.setTypeRules(["t": rules])
@@ -18,15 +18,14 @@ import Testing
     }
 
     /// One after the other: between queues the age decides.
-    private static func submit(_ bench: inout OwnerBench, _ types: String...) throws -> [TaskID] {
+    private static func submit(_ bench: OwnerBench, _ types: String...) throws -> [TaskID] {
         try types.map { type in
             bench.now = bench.now + .milliseconds(1)
             return try #require(try bench.submit(spec(type)).first)
         }
     }
 
-    private static func end(_ bench: inout OwnerBench, _ attempt: AttemptID, hasFailed: Bool, isRetryable: Bool = true)
-    {
+    private static func end(_ bench: OwnerBench, _ attempt: AttemptID, hasFailed: Bool, isRetryable: Bool = true) {
         let failure = TaskFailure(type: "e", message: "m", isRetryable: isRetryable)
         bench.report(attempt, hasFailed ? .failed(failure) : .completed([0x31]))
     }
@@ -37,22 +36,22 @@ import Testing
     }
 
     @Test func soManyRunAtTheSameTimeWhoeverRunsThem() throws {
-        var bench = Self.bench(TypeRules(concurrency: 2))
-        let ids = try Self.submit(&bench, "t", "t", "t", "u")
+        let bench = Self.bench(TypeRules(concurrency: 2))
+        let ids = try Self.submit(bench, "t", "t", "t", "u")
         bench.owner.slotsFree(8)
         let started = bench.turn().starts
         // The others are not held up.
         #expect(started.map(\.id) == [ids[0], ids[1], ids[3]])
         #expect(bench.owner.task(ids[2]).map { bench.owner.waitCause(of: $0, at: bench.now) } == .typeLimited)
         #expect(!bench.owner.mayHaveReady(["t"]) && bench.owner.derivedFault() == nil)
-        Self.end(&bench, started[0].attempt, hasFailed: false)
+        Self.end(bench, started[0].attempt, hasFailed: false)
         bench.owner.slotsFree(6)
         #expect(bench.turn().starts.map(\.id) == [ids[2]])
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test func afterFailuresInARowNothingStartsForAWhileAndThenOne() throws {
-        var bench = Self.bench(Self.breaker)
+        let bench = Self.bench(Self.breaker)
         let ids = try bench.submit(
             Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec(), Self.spec())
         func start(_ slots: Int) -> [Assignment] {
@@ -63,23 +62,23 @@ import Testing
         for (number, hasFailed) in [true, true, false].enumerated() {
             let attempt = try #require(start(1).first).attempt
             #expect(attempt.id == ids[number])
-            Self.end(&bench, attempt, hasFailed: hasFailed)
+            Self.end(bench, attempt, hasFailed: hasFailed)
         }
         let together = start(3)
         #expect(together.count == 3)
-        Self.end(&bench, together[0].attempt, hasFailed: true, isRetryable: false)
-        Self.end(&bench, together[1].attempt, hasFailed: true)
+        Self.end(bench, together[0].attempt, hasFailed: true, isRetryable: false)
+        Self.end(bench, together[1].attempt, hasFailed: true)
         #expect(bench.owner.openBreakers.isEmpty)
-        Self.end(&bench, together[2].attempt, hasFailed: true)
+        Self.end(bench, together[2].attempt, hasFailed: true)
         let more = try bench.submit(Self.spec(), Self.spec())
         let last = try #require(start(1).first)
-        Self.end(&bench, last.attempt, hasFailed: true)
+        Self.end(bench, last.attempt, hasFailed: true)
         #expect(bench.owner.openBreakers.map(\.type) == ["t"])
         #expect(bench.owner.openBreakers.first?.queues == ["default"])
         #expect(start(8).isEmpty)
         let until = bench.now + .seconds(30)
         #expect(bench.owner.nextAlarm == until)
-        let waiting = try #require(bench.owner.task(more[0]))
+        let waiting = try #require(bench.task(more[0]))
         #expect(bench.owner.waitCause(of: waiting, at: bench.now) == .breakerOpen(.open(until: until)))
 
         bench.now = until
@@ -87,7 +86,7 @@ import Testing
         let tried = start(8)
         #expect(tried.map(\.id) == [more[0]] && start(7).isEmpty)
         #expect(bench.owner.openBreakers.first?.state == .halfOpen)
-        Self.end(&bench, tried[0].attempt, hasFailed: true)
+        Self.end(bench, tried[0].attempt, hasFailed: true)
         #expect(start(8).isEmpty)
         bench.now = until + .seconds(30)
         bench.wake()
@@ -95,13 +94,13 @@ import Testing
         #expect(again.map(\.id) == [more[1]])
         _ = try bench.submit(Self.spec(), Self.spec(), Self.spec())
         #expect(start(7).isEmpty)
-        Self.end(&bench, again[0].attempt, hasFailed: false)
+        Self.end(bench, again[0].attempt, hasFailed: false)
         #expect(start(8).count == 3 && bench.owner.openBreakers.isEmpty && bench.owner.derivedFault() == nil)
     }
 
     /// Whose turn it is within a type says nothing about the age of the others.
     @Test func anOldTaskOfATypeWithLimitsIsNotPassedOverForTheTurnOfANewerOne() throws {
-        var bench = Self.bench(TypeRules(concurrency: 100))
+        let bench = Self.bench(TypeRules(concurrency: 100))
         func submit(_ type: String, _ priority: Int, key: String?, after rest: Duration) throws -> TaskID {
             bench.now = bench.now + rest
             var spec = Self.spec(type)
@@ -122,16 +121,16 @@ import Testing
 
     /// Tasks that were ready before, and those that wait when the limits are taken back, keep their places.
     @Test func limitsComeAndGoWhileTasksWait() throws {
-        var bench = Self.bench(TypeRules(concurrency: 1))
+        let bench = Self.bench(TypeRules(concurrency: 1))
         bench.owner.setTypeRules([:])
-        let ids = try Self.submit(&bench, "t", "u", "t", "u", "t")
+        let ids = try Self.submit(bench, "t", "u", "t", "u", "t")
         bench.owner.setTypeRules(["t": TypeRules(concurrency: 1)])
         bench.owner.slotsFree(2)
         #expect(bench.turn().starts.map(\.id) == [ids[0], ids[1]])
         #expect(bench.owner.derivedFault() == nil)
         _ = bench.owner.cancel(ids[2], request: 7, timestamp: Sample.at, into: &bench.effects)
         #expect(bench.owner.derivedFault() == nil)
-        let more = try Self.submit(&bench, "t")
+        let more = try Self.submit(bench, "t")
         bench.owner.setTypeRules([:])
         #expect(bench.owner.derivedFault() == nil)
         bench.owner.slotsFree(8)
@@ -140,7 +139,7 @@ import Testing
     }
 
     @Test func thievesAndWorkersKeepToTheLimits() throws {
-        var bench = Self.bench(TypeRules(concurrency: 2), served: [])
+        let bench = Self.bench(TypeRules(concurrency: 2), served: [])
         _ = try bench.submit(Self.spec(), Self.spec(), Self.spec())
         let visit = WorkerVisit(worker: Sample.name("w"), silence: 5000, wanted: 5, taskTypes: ["t"])
         let worker = NodeID(name: Sample.name("w"), generation: Generation(7))

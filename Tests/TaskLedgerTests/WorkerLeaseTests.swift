@@ -24,7 +24,7 @@ import Testing
 
     /// Asks for tasks, at a node.
     private static func lease(
-        _ bench: inout OwnerBench, _ visit: WorkerVisit, secret: UInt64 = 77, at desk: NodeName = Sample.me.name
+        _ bench: OwnerBench, _ visit: WorkerVisit, secret: UInt64 = 77, at desk: NodeName = Sample.me.name
     ) -> [WorkerLease] {
         let holder = NodeID(name: worker, generation: Generation(secret))
         return bench.owner.lease(
@@ -33,20 +33,20 @@ import Testing
     }
 
     private static func heard(
-        _ bench: inout OwnerBench, _ visit: WorkerVisit, at desk: NodeName = Sample.me.name
+        _ bench: OwnerBench, _ visit: WorkerVisit, at desk: NodeName = Sample.me.name
     ) -> [StoppedLease] {
         bench.owner.heard(of: visit, at: desk, now: bench.now, timestamp: Sample.at)
     }
 
     /// A task that the worker has.
     private static func bench(_ spec: TaskSpec = spec()) throws -> (OwnerBench, WorkerLease) {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         _ = try bench.submit(spec)
-        let lease = try #require(lease(&bench, visit(wanted: 1)).first)
+        let lease = try #require(lease(bench, visit(wanted: 1)).first)
         return (bench, lease)
     }
 
-    private static func finish(_ bench: inout OwnerBench, _ lease: WorkerLease, _ outcome: AttemptOutcome) -> Bool {
+    private static func finish(_ bench: OwnerBench, _ lease: WorkerLease, _ outcome: AttemptOutcome) -> Bool {
         let isTaken = bench.owner.take(
             AttemptReport(attempt: lease.attempt, outcome: outcome), of: lease.holder, request: 9, at: bench.now,
             timestamp: Sample.at, into: &bench.effects)
@@ -57,29 +57,29 @@ import Testing
     @Test func theBestOfItsTypesComesFirstAndWhatNodesServeToo() throws {
         var settings = TaskOwner.Settings(slots: 1)
         settings.taskTypes = ["own"]
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         bench.install()
         var urgent = Self.spec("a")
         urgent.priority = .high
         let ids = try bench.submit(Self.spec("a"), Self.spec("b"), urgent, Self.spec("own"), Self.spec("a"))
         #expect(!bench.owner.mayHaveReady(["c"]) && bench.owner.mayHaveReady(["c", "b"]))
-        let first = Self.lease(&bench, Self.visit(wanted: 2, types: ["a", "own"]))
+        let first = Self.lease(bench, Self.visit(wanted: 2, types: ["a", "own"]))
         #expect(first.map(\.attempt.id) == [ids[2], ids[0]])
-        let second = Self.lease(&bench, Self.visit(wanted: 9, types: ["a", "own"]))
+        let second = Self.lease(bench, Self.visit(wanted: 9, types: ["a", "own"]))
         #expect(second.map(\.attempt.id) == [ids[3], ids[4]])
         #expect(bench.status(ids[1]) == .pending)
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test func onlyTheQueuesThatItNames() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         var other = Self.spec()
         other.queue = "mail"
         let ids = try bench.submit(Self.spec(), other)
         var visit = Self.visit(wanted: 5)
         visit.queues = ["mail"]
-        #expect(Self.lease(&bench, visit).map(\.attempt.id) == [ids[1]])
+        #expect(Self.lease(bench, visit).map(\.attempt.id) == [ids[1]])
         #expect(bench.turn().starts.map(\.id) == [ids[0]])
     }
 
@@ -87,7 +87,7 @@ import Testing
     @Test(arguments: [["t"], ["own"]]) func whatItServesIsFoundBehindAllElse(types: [String]) throws {
         var settings = TaskOwner.Settings(slots: 1)
         settings.taskTypes = ["own"]
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         bench.owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         bench.install()
         var other = Self.spec(types[0])
@@ -96,52 +96,52 @@ import Testing
         let ids = try bench.submit(other, other, other)
         var visit = Self.visit(wanted: 2, types: types)
         visit.queues = ["none", "mail"]
-        #expect(Self.lease(&bench, visit).map(\.attempt.id) == Array(ids.prefix(2)))
-        #expect(Self.lease(&bench, Self.visit(wanted: 1000, types: types)).count >= 301)
+        #expect(Self.lease(bench, visit).map(\.attempt.id) == Array(ids.prefix(2)))
+        #expect(Self.lease(bench, Self.visit(wanted: 1000, types: types)).count >= 301)
         #expect(bench.owner.derivedFault() == nil)
     }
 
     /// What has expired is no answer, and holds up nothing.
     @Test func whatHasExpiredIsPassedOver() throws {
-        var bench = OwnerBench()
+        let bench = OwnerBench()
         var spec = Self.spec()
         spec.expiry = 1000
         for _ in 0..<100 { _ = try bench.submit(spec) }
         let id = try bench.submit(Self.spec())[0]
         bench.now = bench.now + .seconds(2)
-        #expect(Self.lease(&bench, Self.visit(wanted: 1)).map(\.attempt.id) == [id])
+        #expect(Self.lease(bench, Self.visit(wanted: 1)).map(\.attempt.id) == [id])
         #expect(bench.owner.derivedFault() == nil)
     }
 
     @Test func silenceEndsALeaseAndASignOfLifeKeepsIt() throws {
-        var (bench, lease) = try Self.bench()
+        let (bench, lease) = try Self.bench()
         bench.now = bench.now + .seconds(20)
-        #expect(Self.heard(&bench, Self.visit([lease])).isEmpty)
+        #expect(Self.heard(bench, Self.visit([lease])).isEmpty)
         bench.now = bench.now + .seconds(29)
         bench.wake()
         #expect(bench.status(lease.attempt.id) == .processing)
-        let next = try #require(bench.owner.nextAlarm)
+        let next = try #require(bench.nextAlarm)
         #expect(next - bench.now == .seconds(1))
         bench.now = next
         bench.wake()
-        let record = try #require(bench.owner.task(lease.attempt.id))
+        let record = try #require(bench.task(lease.attempt.id))
         #expect(record.status == .pending && record.interruptions == 1 && record.failures == 0)
-        #expect(Self.heard(&bench, Self.visit([lease])) == [StoppedLease(lease, .lost)])
+        #expect(Self.heard(bench, Self.visit([lease])) == [StoppedLease(lease, .lost)])
         #expect(bench.owner.derivedFault() == nil)
     }
 
     /// A closed connection: the worker has less time from then on.
     @Test func silenceCanBeShortened() throws {
-        var (bench, lease) = try Self.bench()
-        _ = Self.heard(&bench, Self.visit([lease], silence: 5000))
+        let (bench, lease) = try Self.bench()
+        _ = Self.heard(bench, Self.visit([lease], silence: 5000))
         #expect(bench.owner.nextAlarm == bench.now + .seconds(5))
     }
 
     /// The answer with the lease was lost: nobody ever had it.
     @Test func whatNeverArrivedIsReadyAtOnce() throws {
-        var (bench, lease) = try Self.bench()
-        _ = Self.heard(&bench, Self.visit([], isAll: true))
-        let record = try #require(bench.owner.task(lease.attempt.id))
+        let (bench, lease) = try Self.bench()
+        _ = Self.heard(bench, Self.visit([], isAll: true))
+        let record = try #require(bench.task(lease.attempt.id))
         #expect(record.status == .pending && record.interruptions == 0 && record.begunAttempts == 0)
     }
 
@@ -149,84 +149,84 @@ import Testing
     @Test(arguments: [Sample.me.name, Sample.name("other")]) func whatMayStartOnlyOnceWaits(desk: NodeName) throws {
         var spec = Self.spec()
         spec.delivery = .atMostOnce
-        var (bench, lease) = try Self.bench(spec)
-        _ = Self.heard(&bench, Self.visit([], isAll: true), at: desk)
+        let (bench, lease) = try Self.bench(spec)
+        _ = Self.heard(bench, Self.visit([], isAll: true), at: desk)
         #expect(bench.status(lease.attempt.id) == .processing)
         // The worker has it, after all.
-        #expect(Self.heard(&bench, Self.visit([lease], isAll: true), at: desk).isEmpty)
+        #expect(Self.heard(bench, Self.visit([lease], isAll: true), at: desk).isEmpty)
     }
 
     @Test func whatAWorkerHadAndGaveUpWasInterrupted() throws {
-        var (bench, lease) = try Self.bench()
-        _ = Self.heard(&bench, Self.visit([lease], isAll: true))
+        let (bench, lease) = try Self.bench()
+        _ = Self.heard(bench, Self.visit([lease], isAll: true))
         #expect(bench.owner.task(lease.attempt.id)?.begunAttempts == 1)
-        _ = Self.heard(&bench, Self.visit([], isAll: true))
-        let record = try #require(bench.owner.task(lease.attempt.id))
+        _ = Self.heard(bench, Self.visit([], isAll: true))
+        let record = try #require(bench.task(lease.attempt.id))
         #expect(record.status == .pending && record.interruptions == 1)
     }
 
     @Test func theTimeOfAnAttemptIsUpHoweverAliveItsWorkerIs() throws {
-        var (bench, lease) = try Self.bench(Self.spec(retries: 1, timeout: 10_000))
-        _ = Self.heard(&bench, Self.visit([lease]))
+        let (bench, lease) = try Self.bench(Self.spec(retries: 1, timeout: 10_000))
+        _ = Self.heard(bench, Self.visit([lease]))
         bench.now = bench.now + .seconds(10)
         bench.wake()
-        let record = try #require(bench.owner.task(lease.attempt.id))
+        let record = try #require(bench.task(lease.attempt.id))
         #expect(record.status == .scheduled && record.failure?.type == "timeout" && record.failures == 1)
-        #expect(Self.heard(&bench, Self.visit([lease])) == [StoppedLease(lease, .timeout)])
+        #expect(Self.heard(bench, Self.visit([lease])) == [StoppedLease(lease, .timeout)])
         // It has to hear of it.
         #expect(bench.owner.takeCalledWorkers().map(\.workers) == [[Self.worker]])
     }
 
     @Test func outcomesCountAsThoseOfNodes() throws {
-        var (bench, lease) = try Self.bench()
-        #expect(Self.finish(&bench, lease, .completed([1])))
+        let (bench, lease) = try Self.bench()
+        #expect(Self.finish(bench, lease, .completed([1])))
         #expect(bench.status(lease.attempt.id) == .completed && bench.owner.hasRecorded(lease.attempt))
         #expect(bench.effects.contains { if case .accepted(request: 9) = $0 { true } else { false } })
-        let record = try #require(bench.owner.task(lease.attempt.id))
+        let record = try #require(bench.task(lease.attempt.id))
         #expect(record.begunAttempts == 1 && record.startedAt != nil && record.worker == Self.worker)
         // Nobody is called for what it has said itself.
         #expect(bench.owner.takeCalledWorkers().isEmpty)
-        #expect(Self.finish(&bench, lease, .completed([1])))
+        #expect(Self.finish(bench, lease, .completed([1])))
         #expect(bench.owner.hasRecorded(lease.attempt) && bench.owner.counters.duplicatesDiscarded == 0)
     }
 
     @Test func aLateSuccessCountsAndTheOtherWorkerIsCalled() throws {
-        var (bench, late) = try Self.bench()
+        let (bench, late) = try Self.bench()
         bench.now = bench.now + .seconds(30)
         bench.wake()
-        let present = try #require(Self.lease(&bench, Self.visit(wanted: 1), secret: 78).first)
-        _ = Self.heard(&bench, Self.visit([present]))
-        #expect(Self.finish(&bench, late, .completed([1])))
+        let present = try #require(Self.lease(bench, Self.visit(wanted: 1), secret: 78).first)
+        _ = Self.heard(bench, Self.visit([present]))
+        #expect(Self.finish(bench, late, .completed([1])))
         #expect(bench.status(late.attempt.id) == .completed)
         #expect(bench.owner.takeCalledWorkers().count == 1)
-        #expect(Self.heard(&bench, Self.visit([present])) == [StoppedLease(present, .lost)])
-        #expect(Self.finish(&bench, present, .completed([2])))
+        #expect(Self.heard(bench, Self.visit([present])) == [StoppedLease(present, .lost)])
+        #expect(Self.finish(bench, present, .completed([2])))
         #expect(!bench.owner.hasRecorded(present.attempt) && bench.owner.counters.duplicatesDiscarded == 1)
     }
 
     /// The token alone proves nothing: another generation was given the lease.
     @Test func whoWasNotGivenALeaseCannotEndIt() throws {
-        var (bench, lease) = try Self.bench()
+        let (bench, lease) = try Self.bench()
         let other = WorkerLease(
             attempt: lease.attempt, holder: NodeID(name: Self.worker, generation: Generation(78)))
-        #expect(Self.finish(&bench, other, .completed([1])))
+        #expect(Self.finish(bench, other, .completed([1])))
         #expect(bench.status(lease.attempt.id) == .processing && !bench.owner.hasRecorded(lease.attempt))
-        #expect(Self.heard(&bench, Self.visit([other])) == [StoppedLease(other, .lost)])
+        #expect(Self.heard(bench, Self.visit([other])) == [StoppedLease(other, .lost)])
     }
 
     @Test func aWorkerHearsThatItsTaskIsToBeCancelled() throws {
-        var (bench, lease) = try Self.bench()
+        let (bench, lease) = try Self.bench()
         #expect(bench.cancel(lease.attempt.id) == .requested)
         let called = bench.owner.takeCalledWorkers()
         #expect(called.map(\.desk) == [Sample.me.name] && called.map(\.workers) == [[Self.worker]])
-        #expect(Self.heard(&bench, Self.visit([lease])) == [StoppedLease(lease, .cancelled)])
-        #expect(Self.finish(&bench, lease, .released))
+        #expect(Self.heard(bench, Self.visit([lease])) == [StoppedLease(lease, .cancelled)])
+        #expect(Self.finish(bench, lease, .released))
         #expect(bench.status(lease.attempt.id) == .cancelled)
     }
 
     /// A view does not know workers, and a new owner gives them their whole time again.
     @Test func leasesOutliveTheirOwner() throws {
-        var (bench, lease) = try Self.bench()
+        let (bench, lease) = try Self.bench()
         bench.now = bench.now + .seconds(29)
         let copy = bench.stepDown()
         bench.effects = []
@@ -236,15 +236,15 @@ import Testing
         bench.now = bench.now + .seconds(29)
         bench.wake()
         #expect(bench.status(lease.attempt.id) == .processing)
-        #expect(Self.heard(&bench, Self.visit([lease])).isEmpty)
-        #expect(Self.finish(&bench, lease, .completed([1])))
+        #expect(Self.heard(bench, Self.visit([lease])).isEmpty)
+        #expect(Self.finish(bench, lease, .completed([1])))
         #expect(bench.status(lease.attempt.id) == .completed)
         #expect(bench.owner.derivedFault() == nil)
     }
 
     /// A node without a permit may be the one that is cut off.
     @Test func anOwnerThatMayStartNothingEndsNoLease() throws {
-        var (bench, lease) = try Self.bench()
+        let (bench, lease) = try Self.bench()
         bench.owner.isPaused = true
         bench.now = bench.now + .seconds(60)
         bench.wake()

@@ -38,7 +38,7 @@ struct WorkflowTests {
         }
 
         /// Until nothing follows any more. Returns what was started.
-        mutating func settle() -> [Assignment] {
+        func settle() -> [Assignment] {
             var started: [Assignment] = []
             for _ in 0..<20 {
                 _ = node.owner.parentsToAsk(at: node.now, timestamp: Sample.at)
@@ -50,7 +50,7 @@ struct WorkflowTests {
         }
 
         /// The refs of what starts: of compensations their task types.
-        mutating func starts() -> [String: Assignment] {
+        func starts() -> [String: Assignment] {
             var all: [String: Assignment] = [:]
             for assignment in settle() {
                 let part = assignment.spec.workflow
@@ -59,11 +59,11 @@ struct WorkflowTests {
             return all
         }
 
-        mutating func complete(_ assignment: Assignment?, result: [UInt8] = [0x31]) throws {
+        func complete(_ assignment: Assignment?, result: [UInt8] = [0x31]) throws {
             node.report(try #require(assignment).attempt, .completed(.inline(result)))
         }
 
-        mutating func fail(_ assignment: Assignment?) throws {
+        func fail(_ assignment: Assignment?) throws {
             node.report(try #require(assignment).attempt, .failed(Sample.finalFailure))
         }
 
@@ -76,7 +76,7 @@ struct WorkflowTests {
             .init(.success, Errand(type: "well")), .init(.failure, Errand(type: "ill")),
             .init(.always, Errand(type: "over")),
         ])
-        var bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["a", "b"], false)], plan: plan)
+        let bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["a", "b"], false)], plan: plan)
         for ref in ["a", "b", "c"] {
             let starts = bench.starts()
             #expect(Array(starts.keys) == [ref])
@@ -97,7 +97,7 @@ struct WorkflowTests {
     }
 
     @Test func whatHasCompletedIsUndoneTheLastFirst() throws {
-        var bench = try Bench([
+        let bench = try Bench([
             ("a", [], true), ("b", ["a"], true), ("x", ["a"], false), ("c", ["b"], true), ("d", ["c"], true),
             ("e", ["d"], true),
         ])
@@ -118,7 +118,7 @@ struct WorkflowTests {
         #expect(bench.starts().isEmpty)
         #expect(bench.status == .failed)
         #expect(bench.status("e") == .cancelled)
-        let root = try #require(bench.node.owner.task(bench.root))
+        let root = try #require(bench.node.task(bench.root))
         #expect(root.failure?.type == "step_failed")
         #expect(root.failedBy == bench.refs["d"])
         // It is no dead letter; its step is.
@@ -127,21 +127,21 @@ struct WorkflowTests {
     }
 
     @Test func aCompensationThatFailsIsNamedAndStopsNoOther() throws {
-        var bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["b"], false)])
+        let bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["b"], false)])
         try bench.complete(bench.starts()["a"])
         try bench.complete(bench.starts()["b"])
         try bench.fail(bench.starts()["c"])
         try bench.fail(bench.starts()["undo-b"])
         try bench.complete(bench.starts()["undo-a"])
         _ = bench.settle()
-        let failure = try #require(bench.node.owner.task(bench.root)?.failure)
+        let failure = try #require(bench.node.task(bench.root)?.failure)
         #expect(failure.type == "compensation_failed")
         #expect(failure.message.hasSuffix("not compensated: b"))
     }
 
     @Test func aFailureStopsWhatHasNotBegunOrOnlyWhatDependsOnIt() throws {
         for stops in [true, false] {
-            var bench = try Bench(
+            let bench = try Bench(
                 [("a", [], false), ("b", [], false), ("c", ["b"], false), ("d", ["a"], false)],
                 plan: WorkflowPlan(stopsOnFailure: stops))
             let starts = bench.starts()
@@ -166,7 +166,7 @@ struct WorkflowTests {
         (nil, "ssf", .failed), (nil, "sss", .completed),
     ])
     func aGatherWantsSomeOfItsParents(needed: UInt16?, ends: String, status: TaskStatus) throws {
-        var bench = try Bench(
+        let bench = try Bench(
             [("a", [], false), ("b", [], false), ("c", [], false), ("gather", ["a", "b", "c"], false)], needed: needed)
         let starts = bench.starts()
         var gathered: Assignment?
@@ -180,7 +180,7 @@ struct WorkflowTests {
     }
 
     @Test func aCancelledWorkflowBeginsNothingMoreAndIsUndone() throws {
-        var bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["b"], true)])
+        let bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["b"], true)])
         try bench.complete(bench.starts()["a"])
         let running = bench.starts()
         let decision = bench.node.owner.cancel(
@@ -202,17 +202,17 @@ struct WorkflowTests {
         try bench.fail(bench.starts()["c"])
         try bench.complete(bench.starts()["undo-b"])
         // The successor knows what was decided from the ledger.
-        var copy = try #require(bench.node.owner.copy(of: Sample.ledger))
+        var copy = try #require(bench.node.copy(of: Sample.ledger))
         for term in UInt64(2)...4 {
-            var other = OwnerBench(slots: 8)
+            let other = OwnerBench(slots: 8)
             other.owner.stepDown(Sample.ledger, into: &other.effects)
             other.install(view: term, term: term, copy: copy)
             bench.node = other
             bench.microseconds = term * 1_000_000
             _ = bench.settle()
-            copy = try #require(bench.node.owner.copy(of: Sample.ledger))
+            copy = try #require(bench.node.copy(of: Sample.ledger))
         }
-        let members = try #require(bench.node.owner.workflow(bench.root))
+        let members = try #require(bench.node.workflow(bench.root))
         var undone: [String] = []
         for member in members {
             if case .compensation? = member.spec.workflow?.role { undone.append(member.spec.type) }
@@ -221,7 +221,7 @@ struct WorkflowTests {
     }
 
     @Test func theEndsOfStepsAscendWhateverTheClockSays() throws {
-        var bench = try Bench([("a", [], false), ("b", [], false), ("c", [], false)])
+        let bench = try Bench([("a", [], false), ("b", [], false), ("c", [], false)])
         let starts = bench.starts()
         for ref in ["c", "a", "b"] { try bench.complete(starts[ref]) }
         let records = ["c", "a", "b"].compactMap { bench.refs[$0] }.compactMap { bench.node.owner.task($0) }
@@ -230,7 +230,7 @@ struct WorkflowTests {
     }
 
     @Test func whatADeposedPrimaryEnqueuedIsNotAdopted() throws {
-        var bench = try Bench([("a", [], true)])
+        let bench = try Bench([("a", [], true)])
         var spec = TaskSpec(type: "undo-a")
         let step = try #require(bench.refs["a"])
         spec.workflow = WorkflowPart(workflow: bench.root, ref: "a", role: .compensation(step))
@@ -240,15 +240,15 @@ struct WorkflowTests {
     }
 
     @Test func theRecordsStayUntilTheRegistryHasTheWorkflow() throws {
-        var bench = try Bench([("a", [], false)])
+        let bench = try Bench([("a", [], false)])
         bench.node.install(view: 2, isHome: false)
         let a = try #require(bench.refs["a"])
         try bench.complete(bench.starts()["a"])
-        let ended = try #require(bench.node.owner.task(a))
+        let ended = try #require(bench.node.task(a))
         _ = bench.settle()
         bench.node.owner.archived(a, under: ended.resultToken)
         #expect(bench.node.owner.task(a) != nil)
-        let root = try #require(bench.node.owner.task(bench.root))
+        let root = try #require(bench.node.task(bench.root))
         #expect(root.status == .completed)
         bench.node.owner.archived(bench.root, under: root.resultToken)
         _ = bench.settle()
@@ -291,7 +291,7 @@ struct WorkflowTests {
 
     /// Whoever finds all there that it wants to add has to know that it is committed, even if no more can be added.
     @Test func toAddNothingAwaitsWhatWasAdded() throws {
-        var bench = try Bench([("a", [], false)])
+        let bench = try Bench([("a", [], false)])
         let starts = bench.starts()
         func addNothing() -> ExtensionDecision {
             bench.node.owner.extendWorkflow(bench.root, [], ids: [], request: 9, at: bench.node.now)
@@ -310,13 +310,13 @@ struct WorkflowTests {
 
     /// A message that nobody has subscribed to, and that has a key.
     @Test func aWorkflowWithoutTasksIsOverAtOnce() throws {
-        var bench = try Bench([])
+        let bench = try Bench([])
         _ = bench.settle()
         #expect(bench.status == .completed)
     }
 
     @Test func neitherAWorkflowNorItsTasksAreRunAgainAsLongAsItIsOpen() throws {
-        var bench = try Bench([("a", [], false), ("b", [], false)])
+        let bench = try Bench([("a", [], false), ("b", [], false)])
         let starts = bench.starts()
         try bench.fail(starts["a"])
         _ = bench.settle()

@@ -101,10 +101,12 @@ public struct DurabilityMark: Hashable, Sendable {
 ///
 /// One ready queue serves all ledgers of a node, so priorities hold across them.
 ///
+/// An owner cannot be copied. The compiler would else copy all of it for some reads, and count a reference to each part.
+///
 /// Files: Submission, KeyedSubmission, Firing, Releasing, Workflows, Extending, Callbacks, Starting, Granting, Workers, Progress, Outcomes,
 /// Cancelling, Changing, Forgetting, DeadLetters, Alarms, Takeover, Adopting, Passage, ShardHandover, Resting, Upkeep, Room, Queries, QueueRules, TypeGates, QueueMeter, Credits, Explaining
 /// are extensions, one per concern.
-public struct TaskOwner: Sendable {
+public struct TaskOwner: ~Copyable, Sendable {
     /// What happens once an entry is committed.
     enum Action: Sendable {
         case accepted(request: UInt64)

@@ -149,7 +149,8 @@ extension TaskOwner {
             let members = (owner.ledgers[index].workflows[root]?.members ?? []).sorted()
                 .compactMap { owner.ledgers[index].primary.state[$0] }
             let steps = members.filter { $0.spec.workflow?.isStep == true }
-            let hasEnded = { [owner] (record: TaskRecord) in record.status.isFinal && owner.isTellable(record) }
+            let ended = Set(members.filter { $0.status.isFinal && owner.isTellable($0) }.map(\.id))
+            let hasEnded = { (record: TaskRecord) in ended.contains(record.id) }
             let tolerated = toleratedFailures(steps)
             let failed = steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
             guard let record = owner.ledgers[index].primary.state[root] else { return }

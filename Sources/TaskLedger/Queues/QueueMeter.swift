@@ -49,7 +49,7 @@ extension TaskOwner {
     /// How long the oldest ready task of all queues has been waiting, also if its queue holds it back. What is paused waits on
     /// purpose.
     public func longestWait(at now: Instant) -> Duration {
-        readyOf.keys.prefix(Limits.meteredQueues).lazy.filter { !limits.isPaused($0) }
+        readyOf.keys.prefix(Limits.meteredQueues).filter { !limits.isPaused($0) }
             .compactMap { oldestAge(of: $0, at: now) }.max() ?? .zero
     }
 
@@ -64,7 +64,7 @@ extension TaskOwner {
             }
         }
         for queue in readyOf.keys.prefix(Limits.meteredQueues) where running[queue] == nil { running[queue] = 0 }
-        let queues = running.lazy.filter { $0.value > 0 || readyOf[$0.key] != nil }.map { name, running in
+        let queues = running.filter { $0.value > 0 || readyOf[$0.key] != nil }.map { name, running in
             NodePulse.Queue(
                 name: name, ready: UInt64(max(0, readyOf[name] ?? 0)), running: UInt64(max(0, running)),
                 oldest: oldestAge(of: name, at: now))
