@@ -16,12 +16,12 @@ struct WorkflowTests {
         /// - Parameter steps: `ref`, the refs of its parents, and whether it can be undone.
         init(
             _ steps: [(String, [String], Bool)], plan: WorkflowPlan = WorkflowPlan(), needed: UInt16? = nil,
-            tasksPerStep: Int = Limits.tasksPerStep
+            hasRegistry: Bool = true, tasksPerStep: Int = Limits.tasksPerStep
         ) throws {
-            node = OwnerBench(slots: 8, tasksPerStep: tasksPerStep)
+            node = OwnerBench(slots: 8, hasRegistry: hasRegistry, tasksPerStep: tasksPerStep)
             let ids = node.owner.makeIDs(for: Sample.ledger, count: steps.count + 1, microseconds: 1)
             root = ids[0]
-            var specs = [TaskSpec(type: "workflow")]
+            var specs = [TaskSpec(type: "workflow", resultTTL: 7 * 86_400_000)]
             specs[0].workflow = WorkflowPart(workflow: root, ref: "", role: .root(plan))
             for (index, step) in steps.enumerated() {
                 refs[step.0] = ids[index + 1]
@@ -94,6 +94,23 @@ struct WorkflowTests {
         #expect(bench.status == .completed)
         #expect(bench.node.owner.derivedFault() == nil)
         #expect(bench.node.owner.counters.completed == 5)
+    }
+
+    /// Its tasks are kept for a day, and it is for a week.
+    @Test func aWorkflowThatIsKeptLosesNoTaskByItsAge() throws {
+        let plan = WorkflowPlan(callbacks: [.init(.always, Errand(type: "over"))])
+        var bench = try Bench([("a", [], false)], plan: plan, hasRegistry: false)
+        for ref in ["a", "over"] {
+            let starts = bench.starts()
+            try bench.complete(starts[ref])
+        }
+        _ = bench.settle()
+        for (days, kept) in [(2, 3), (8, 0)] {
+            let time = Timestamp(milliseconds: Sample.at.milliseconds + Int64(days) * 86_400_000)
+            for _ in 0..<2 { bench.node.owner.dropExpiredOutcomes(wallClock: time) }
+            let count = bench.node.owner.outcomes.count
+            #expect(count == kept)
+        }
     }
 
     @Test func whatHasCompletedIsUndoneTheLastFirst() throws {

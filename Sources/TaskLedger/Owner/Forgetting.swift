@@ -213,6 +213,10 @@ extension TaskOwner {
                     let end = record.finishedAt, !isHeld(record, in: index),
                     wallClock.milliseconds - end.milliseconds > Int64(clamping: record.spec.resultTTL)
                 else { continue }
+                // A workflow is told with all its tasks, for as long as it is kept itself.
+                if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.has(root) {
+                    continue
+                }
                 self.record(.forgotten(id), in: index)
             }
         }

@@ -35,7 +35,9 @@ import Testing
 
     private static func isCommitted(_ colony: Colony, _ id: TaskID) -> Bool {
         colony.world.nodes[0].look { core in
-            core.context.colleagues.queue.onLoop { queue in queue.owner.task(id).map(queue.owner.isTellable) ?? true }
+            core.context.colleagues.queue.onLoop { queue in
+                queue.owner.task(id).map { queue.owner.isTellable($0) } ?? true
+            }
         } ?? true
     }
 
