@@ -21,25 +21,25 @@ public protocol ClusterService: Sendable {
     func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup
 
     /// The state of a task at an earlier time.
-    func task(_ id: TaskID, at time: Timestamp) async -> EarlierLookup
+    func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup
 
     /// Newest first, from the whole cluster.
     func tasks(_ query: TaskQuery) async -> TaskPage
 
     /// Cancels a task that waits; asks the executor to stop one that runs.
-    func cancel(_ id: TaskID) async -> CancelOutcome
+    func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome
 
     /// Cancels all open tasks that fit, but for workflows; or only counts them. `limit` does not matter.
     func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> RecallOutcome
 
     /// Changes a task that waits, or runs one that has ended again, or forgets a dead letter.
-    func carryOut(_ wish: TaskWish, for id: TaskID) async -> WishOutcome
+    func carryOut(_ wish: TaskWish, for id: TaskID) async throws(Untold) -> WishOutcome
     /// Runs dead letters of the whole cluster again, or forgets them.
     func sweepLetters(_ sweep: LetterSweep) async -> SweepOutcome
     /// The dead letters that fit, by what they have in common.
     func letterGroups(_ query: TaskQuery) async -> LetterOverview
     /// What has happened to a task, and why it does not run.
-    func story(of id: TaskID) async -> StoryLookup
+    func story(of id: TaskID) async throws(Untold) -> TaskStory
 
     /// What clients can submit: the types that there are handlers for, ascending.
     var taskTypes: [String] { get }
@@ -71,9 +71,9 @@ public protocol ClusterService: Sendable {
     /// Accepts a workflow: all its tasks, or nothing.
     func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmission
     /// Adds tasks to a workflow that is open: all of them, or none.
-    func extend(_ id: TaskID, with more: WorkflowDraft) async -> WorkflowExtension
+    func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension
     /// A workflow with the state of all its tasks.
-    func workflow(_ id: TaskID) async -> WorkflowLookup
+    func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot
 
     /// Gives tasks to a worker: a program outside of the cluster that runs them.
     func lease(_ request: LeaseRequest) async -> LeaseAnswer
@@ -324,6 +324,7 @@ public struct TaskSnapshot: Sendable, Hashable {
     }
 }
 
+/// A task, or why there is none. Not thrown as `Untold`, since those who wait for a task weigh every case and look again.
 public enum TaskLookup: Sendable, Hashable {
     case found(TaskSnapshot)
     /// It ended, and no ledger holds it any more: the registry does. The JSON document of the task, as it was written; to be
@@ -398,10 +399,6 @@ public enum CancelOutcome: Sendable, Hashable {
     case requested(TaskSnapshot)
     /// It had ended before: 409.
     case finished(TaskSnapshot)
-    /// It ended long before, and is only in the registry: 409.
-    case archived
-    case unknown
-    case unavailable(String)
 }
 
 extension ClusterService {

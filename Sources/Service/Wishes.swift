@@ -7,13 +7,6 @@ public enum WishOutcome: Sendable, Hashable {
     case done(TaskSnapshot?)
     /// Nothing was done, since the task is not in a state for it: 409.
     case refused(WishDecision, TaskSnapshot?)
-    /// It ended long before, and is only in the registry: 409.
-    case archived
-    case unknown
-    /// 503.
-    case unavailable(String)
-    /// The owner did not answer in time: it may have been done. 504.
-    case unconfirmed(String)
 }
 
 /// Which dead letters to run again, or to forget.
@@ -87,17 +80,6 @@ public struct TaskStory: Sendable, Hashable {
     }
 }
 
-public enum StoryLookup: Sendable, Hashable {
-    case found(TaskStory)
-    /// Only the registry has it: the task's JSON document.
-    case archived([UInt8])
-    case unknown
-    /// It ended, and its result's time is up: 410.
-    case expired
-    /// Nobody who may own it can be asked now, and why.
-    case unavailable(String)
-}
-
 /// What a task was like at an earlier time.
 public enum EarlierLookup: Sendable, Hashable {
     /// Without an owner, since nobody knows any more who that was.
@@ -106,13 +88,6 @@ public enum EarlierLookup: Sendable, Hashable {
     case notAccepted(at: Timestamp)
     /// What happened to it then is not kept any more; its history begins at this time.
     case notKept(since: Timestamp)
-    /// Only the registry has it, which knows how it ended, and nothing before.
-    case archived
-    case unknown
-    /// It ended, and its result's time is up: 410.
-    case expired
-    /// Nobody who may own it can be asked now, and why.
-    case unavailable(String)
 }
 
 /// Why a task does not run, for programs and for people.

@@ -125,6 +125,12 @@ public struct WorkflowSnapshot: Sendable, Hashable {
         self.tasks = tasks
         self.failedBy = failedBy
     }
+
+    /// The ids of its steps, by their refs.
+    public var refs: [String: TaskID] {
+        let steps = tasks.filter { $0.spec.workflow?.isStep == true }
+        return Dictionary(steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
+    }
 }
 
 /// What came of more tasks for a workflow.
@@ -137,17 +143,4 @@ public enum WorkflowExtension: Sendable, Hashable {
     case over
     /// Another one is called so since: 409.
     case taken
-    case unknown
-    case unavailable(String)
-    /// The owner did not answer in time: ask for the workflow. 504.
-    case unconfirmed(String)
-}
-
-public enum WorkflowLookup: Sendable, Hashable {
-    case found(WorkflowSnapshot)
-    /// It ended, and no ledger holds it any more: its JSON document, as it was written.
-    case archived([UInt8])
-    case unknown
-    case expired
-    case unavailable(String)
 }

@@ -24,7 +24,7 @@ import Testing
         (#"{"run_at":"2020-01-15T08:00:00Z"}"#, .change(priority: nil, delay: 0)),
     ])
     func aChangeIsPassedOn(body: String, wish: TaskWish) async throws {
-        api.service.update { $0.wishes[Samples.id] = .done(Samples.task) }
+        api.service.update { $0.wishes[Samples.id] = .success(.done(Samples.task)) }
         let answer = try await patch(body)
         #expect(answer.status == 200)
         #expect(try answer.decoded(as: TaskDocument.self).id == Samples.id)
@@ -52,13 +52,17 @@ import Testing
     }
 
     @Test(arguments: [
-        (WishOutcome.refused(.running, Samples.task), 409), (.refused(.ended, nil), 409),
-        (.refused(.notEnded, Samples.task), 409), (.refused(.completed, nil), 409), (.refused(.noLetter, nil), 409),
-        (.refused(.wouldExpire, nil), 422), (.refused(.full, nil), 503), (.refused(.unsettled, nil), 503),
-        (.archived, 409), (.unknown, 404), (.unavailable("x"), 503), (.unconfirmed("x"), 504),
-        (.done(Samples.task), 200),
+        (Result<WishOutcome, Untold>.success(.refused(.running, Samples.task)), 409),
+        (.success(.refused(.ended, nil)), 409),
+        (.success(.refused(.notEnded, Samples.task)), 409), (.success(.refused(.completed, nil)), 409),
+        (.success(.refused(.noLetter, nil)), 409),
+        (.success(.refused(.wouldExpire, nil)), 422), (.success(.refused(.full, nil)), 503),
+        (.success(.refused(.unsettled, nil)), 503),
+        (.failure(.archived([])), 409), (.failure(.unknown), 404), (.failure(.unavailable("x")), 503),
+        (.failure(.unconfirmed("x")), 504),
+        (.success(.done(Samples.task)), 200), (.failure(.expired), 409),
     ])
-    func outcomesAreAnswered(outcome: WishOutcome, status: Int) async throws {
+    func outcomesAreAnswered(outcome: Result<WishOutcome, Untold>, status: Int) async throws {
         api.service.update { $0.wishes[Samples.id] = outcome }
         for answer in [try await patch(#"{"priority":1}"#), try await api(.post, "/tasks/\(Samples.id)/retry")] {
             #expect(answer.status == status)
@@ -80,7 +84,7 @@ import Testing
     // MARK: Histories
 
     @Test func theHistoryAndTheReasonAreTold() async throws {
-        api.service.update { $0.story = .found(Samples.story) }
+        api.service.update { $0.story = .success(Samples.story) }
         let events = try await api(.get, "/api/tasks/\(Samples.id)/events").decoded(as: EventsDocument.self)
         #expect(events.events.count == TaskTransition.Kind.allCases.count + 1)
         #expect(events.events.first?.event == "accepted")
@@ -93,12 +97,12 @@ import Testing
     }
 
     @Test(arguments: [
-        (StoryLookup.unknown, 404, 404, nil as String?), (.expired, 410, 200, "ended"),
+        (Untold.unknown, 404, 404, nil as String?), (.expired, 410, 200, "ended"),
         (.archived(Array("{}".utf8)), 410, 200, "ended"),
         (.unavailable("node-2 is away"), 503, 200, "owner_unreachable"),
     ])
-    func whatNoOwnerTellsIsSaid(lookup: StoryLookup, events: Int, why: Int, reason: String?) async throws {
-        api.service.update { $0.story = lookup }
+    func whatNoOwnerTellsIsSaid(untold: Untold, events: Int, why: Int, reason: String?) async throws {
+        api.service.update { $0.story = .failure(untold) }
         #expect(try await api(.get, "/api/tasks/\(Samples.id)/events").status == events)
         let answer = try await api(.get, "/api/tasks/\(Samples.id)/why")
         #expect(answer.status == why)
@@ -168,7 +172,7 @@ import Testing
         let other = TaskID(high: Samples.id.high, low: Samples.id.low + 1)
         api.service.update {
             $0.lookups[Samples.id] = .found(Samples.task)
-            $0.wishes[Samples.id] = .done(nil)
+            $0.wishes[Samples.id] = .success(.done(nil))
         }
         for verb in ["retry", "purge"] {
             let body = #"{"ids":["\#(Samples.id)","\#(other)","\#(Samples.id)"]}"#
@@ -222,7 +226,7 @@ import Testing
         #expect(api.service.update { $0.wished }.isEmpty)
         api.service.update { $0.lookups[Samples.id] = .archived(Array("{}".utf8)) }
         #expect(try await api(.get, path).status == 404)
-        api.service.update { $0.wishes[Samples.id] = .done(nil) }
+        api.service.update { $0.wishes[Samples.id] = .success(.done(nil)) }
         #expect(try await api(.post, path + "/purge").status == 200)
     }
 
@@ -234,7 +238,7 @@ import Testing
         earlier.status = .processing
         earlier.owner = nil
         let moment = Timestamp(milliseconds: Samples.time.milliseconds - 1000)
-        api.service.update { [earlier] in $0.earlier[moment] = .found(earlier) }
+        api.service.update { [earlier] in $0.earlier[moment] = .success(.found(earlier)) }
         let answer = try await api(.get, "/api/tasks/\(Samples.id)?at=\(time)")
         #expect(answer.status == 200)
         let task = try answer.decoded(as: TaskDocument.self)
@@ -253,10 +257,11 @@ import Testing
     }
 
     @Test(arguments: [
-        (EarlierLookup.notAccepted(at: Samples.time), 404), (.notKept(since: Samples.time), 410), (.archived, 410),
-        (.expired, 410), (.unknown, 404), (.unavailable("away"), 503),
+        (Result<EarlierLookup, Untold>.success(.notAccepted(at: Samples.time)), 404),
+        (.success(.notKept(since: Samples.time)), 410), (.failure(.archived([])), 410),
+        (.failure(.expired), 410), (.failure(.unknown), 404), (.failure(.unavailable("away")), 503),
     ])
-    func whatIsNotKnownOfThePastIsSaid(lookup: EarlierLookup, status: Int) async throws {
+    func whatIsNotKnownOfThePastIsSaid(lookup: Result<EarlierLookup, Untold>, status: Int) async throws {
         api.service.update { $0.earlier[Samples.time] = lookup }
         let answer = try await api(.get, "/api/tasks/\(Samples.id)?at=2027-01-15T08:00:00Z")
         #expect(answer.status == status)

@@ -12,23 +12,23 @@ final class FakeService: ClusterService {
         var submitted: [TaskSpec] = []
         var tasks: [TaskID: TaskSnapshot] = [:]
         var lookups: [TaskID: TaskLookup] = [:]
-        var cancels: [TaskID: CancelOutcome] = [:]
-        var wishes: [TaskID: WishOutcome] = [:]
+        var cancels: [TaskID: Result<CancelOutcome, Untold>] = [:]
+        var wishes: [TaskID: Result<WishOutcome, Untold>] = [:]
         var wished: [TaskWish] = []
         var sweeps: [LetterSweep] = []
         /// Of each wish to cancel all that fit: whether they were only to be counted.
         var trials: [Bool] = []
         var recall = RecallOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
         var drafts: [WorkflowDraft] = []
-        var workflow = WorkflowLookup.unknown
+        var workflow: Result<WorkflowSnapshot, Untold> = .failure(.unknown)
         var workflowSubmission: WorkflowSubmission?
         var workflowExtension: WorkflowExtension?
         var sweep = SweepOutcome(done: 3, left: 1, missing: [])
         var order = OrderOutcome.done
         var retired: [NodeName: Bool] = [:]
         var levels: [String] = []
-        var story = StoryLookup.unknown
-        var earlier: [Timestamp: EarlierLookup] = [:]
+        var story: Result<TaskStory, Untold> = .failure(.unknown)
+        var earlier: [Timestamp: Result<EarlierLookup, Untold>] = [:]
         /// Instead of accepting.
         var refusal: SubmissionRefusal?
         var durability = AcceptedTask.Durability.replicated
@@ -168,7 +168,7 @@ final class FakeService: ClusterService {
         }
     }
 
-    func extend(_ id: TaskID, with more: WorkflowDraft) async -> WorkflowExtension {
+    func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension {
         update { state in
             state.drafts.append(more)
             return state.workflowExtension
@@ -177,7 +177,7 @@ final class FakeService: ClusterService {
         }
     }
 
-    func workflow(_ id: TaskID) async -> WorkflowLookup { update { $0.workflow } }
+    func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot { try update { $0.workflow }.get() }
 
     func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup {
         if let detached = update({ $0.tasks[id]?.detached }), await !hasRoom(Int(detached.byteCount)) {
@@ -224,7 +224,9 @@ final class FakeService: ClusterService {
         }
     }
 
-    func cancel(_ id: TaskID) async -> CancelOutcome { update { $0.cancels[id] ?? .unknown } }
+    func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome {
+        try update { $0.cancels[id] ?? .failure(.unknown) }.get()
+    }
     func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> RecallOutcome {
         update { state in
             state.queries.append(query)
@@ -233,11 +235,9 @@ final class FakeService: ClusterService {
         }
     }
 
-    func carryOut(_ wish: TaskWish, for id: TaskID) async -> WishOutcome {
-        update { state in
-            state.wished.append(wish)
-            return state.wishes[id] ?? .unknown
-        }
+    func carryOut(_ wish: TaskWish, for id: TaskID) async throws(Untold) -> WishOutcome {
+        update { $0.wished.append(wish) }
+        return try update { $0.wishes[id] ?? .failure(.unknown) }.get()
     }
 
     func sweepLetters(_ sweep: LetterSweep) async -> SweepOutcome {
@@ -252,8 +252,10 @@ final class FakeService: ClusterService {
         return Samples.letterGroups
     }
 
-    func task(_ id: TaskID, at time: Timestamp) async -> EarlierLookup { update { $0.earlier[time] ?? .unknown } }
-    func story(of id: TaskID) async -> StoryLookup { update { $0.story } }
+    func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup {
+        try update { $0.earlier[time] ?? .failure(.unknown) }.get()
+    }
+    func story(of id: TaskID) async throws(Untold) -> TaskStory { try update { $0.story }.get() }
     var settings: ClusterSettings? { update { $0.settings } }
     func currentSettings() async -> ClusterSettings? { settings }
     func change(_ operation: SettingsOperation) async -> SettingsOutcome {

@@ -63,11 +63,11 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         api = Routes()
         api.service.update { state in
             state.lookups[Samples.id] = .found(Samples.task)
-            state.cancels[Samples.id] = .requested(Samples.task)
-            state.wishes[Samples.id] = .done(Samples.task)
-            state.story = .found(Samples.story)
+            state.cancels[Samples.id] = .success(.requested(Samples.task))
+            state.wishes[Samples.id] = .success(.done(Samples.task))
+            state.story = .success(Samples.story)
             state.schedules["nightly"] = Samples.schedule()
-            state.workflow = .found(Samples.workflow)
+            state.workflow = .success(Samples.workflow)
             state.leaseAnswer = .tasks([Samples.leased], stopped: [StoppedLease(Samples.lease, .cancelled)])
             state.page = TaskPage(tasks: [Samples.task], next: Samples.id, missing: [])
         }
@@ -99,7 +99,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
             // A purged task is answered without the task.
             let isPurge = path.hasSuffix("purge")
             api.service.update { state in
-                state.wishes[Samples.id] = .done(isPurge ? nil : Samples.task)
+                state.wishes[Samples.id] = .success(.done(isPurge ? nil : Samples.task))
                 state.settings?.subscriptions = [Self.subscription].compactMap(\.self)
                 state.settings?.apps = [Self.app]
                 // Nobody scales by half of the figures.

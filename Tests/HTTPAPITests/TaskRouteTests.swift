@@ -212,11 +212,12 @@ import Testing
     }
 
     @Test(arguments: [
-        (CancelOutcome.cancelled(Samples.task), 200), (.requested(Samples.task), 202), (.finished(Samples.task), 409),
-        (.archived, 409),
-        (.unknown, 404), (.unavailable("x"), 503),
+        (Result<CancelOutcome, Untold>.success(.cancelled(Samples.task)), 200),
+        (.success(.requested(Samples.task)), 202), (.success(.finished(Samples.task)), 409),
+        (.failure(.archived([])), 409),
+        (.failure(.unknown), 404), (.failure(.unavailable("x")), 503), (.failure(.expired), 409),
     ])
-    func cancellingIsAnswered(outcome: CancelOutcome, status: Int) async throws {
+    func cancellingIsAnswered(outcome: Result<CancelOutcome, Untold>, status: Int) async throws {
         api.service.update { $0.cancels[Samples.id] = outcome }
         let answer = try await api(.delete, "/api/tasks/\(Samples.id)")
         #expect(answer.status == status)

@@ -137,7 +137,7 @@ import Testing
             state.workflowSubmission = .repeated(id)
             var spec = TaskSpec(type: "workflow")
             spec.workflow = WorkflowPart(workflow: id, ref: "", role: .root(WorkflowPlan()))
-            state.workflow = .found(
+            state.workflow = .success(
                 WorkflowSnapshot(
                     root: TaskSnapshot(
                         id: id, spec: spec, status: .blocked, owner: Samples.node(1), createdAt: Samples.time),

@@ -170,14 +170,14 @@ import Testing
             id: id, spec: root, status: .blocked, owner: Samples.node(1), createdAt: Samples.time)
         api.service.update { state in
             state.workflowSubmission = .repeated(id)
-            state.workflow = .found(WorkflowSnapshot(root: snapshot, tasks: [], failedBy: nil))
+            state.workflow = .success(WorkflowSnapshot(root: snapshot, tasks: [], failedBy: nil))
         }
         let headers: HTTPFields = [.contentType: "application/json", .idempotencyKey: "\"k\""]
         let body = #"{"tasks":[{"ref":"a","task_type":"t"}]}"#
         let answer = try await api(.post, "/api/workflows", headers: headers, body: body)
         #expect(answer.status == 200 && answer.headers[.idempotentReplayed] == "true")
         #expect(try answer.decoded(as: WorkflowDocument.self).id == id)
-        api.service.update { $0.workflow = .unavailable("nobody is there") }
+        api.service.update { $0.workflow = .failure(.unavailable("nobody is there")) }
         let later = try await api(.post, "/api/workflows", headers: headers, body: body)
         #expect(later.status == 503 && later.headers[.location] == "/api/workflows/\(id)")
         api.service.update { $0.workflowSubmission = .refused(.keyConflict(id), step: nil) }

@@ -41,4 +41,24 @@ struct API: Sendable {
     func unknownTask(_ id: TaskID) -> Problem {
         Problem(.notFound, "no task \(id); it never was, or its result was deleted long ago", id: id)
     }
+
+    /// Asks about a task, and makes a problem of `Untold`.
+    ///
+    /// - Parameters:
+    ///   - unknown: in place of "no task".
+    ///   - gone: for one that has ended and is in no ledger any more, since what that means depends on the route.
+    func ask<Value>(
+        about id: TaskID, unknown: Problem? = nil, gone: Problem, _ question: () async throws -> Value
+    ) async throws -> Value {
+        do {
+            return try await question()
+        } catch let untold as Untold {
+            switch untold {
+            case .unknown: throw unknown ?? unknownTask(id)
+            case .archived, .expired: throw gone
+            case .unavailable(let reason): throw Problem.unavailable(reason)
+            case .unconfirmed(let reason): throw Problem(.unconfirmed, reason, id: id)
+            }
+        }
+    }
 }

@@ -12,29 +12,23 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         let wish = try ChangeParser.parse(request.body, now: clock())
-        return try answer(await service.carryOut(wish, for: id), to: wish, id)
+        return try await carryOut(wish, for: id)
     }
 
     /// `POST /api/tasks/{id}/retry`: a new run of a task that ended without success.
     func retry(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        return try answer(await service.carryOut(.retry, for: id), to: .retry, id)
+        return try await carryOut(.retry, for: id)
     }
 
-    func answer(_ outcome: WishOutcome, to wish: TaskWish, _ id: TaskID) throws(Problem) -> Response {
-        switch outcome {
+    func carryOut(_ wish: TaskWish, for id: TaskID) async throws -> Response {
+        let ended = "task \(id) has ended, and no ledger keeps it any more: submit it again"
+        let gone = wish == .purge ? goneLetter(id) : Problem(.alreadyFinished, ended, id: id)
+        switch try await ask(about: id, gone: gone, { try await service.carryOut(wish, for: id) }) {
         case .done(let task?): return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
         case .done(nil): return json(PurgedDocument(id: id))
         case .refused(let decision, let task): throw problem(of: decision, task, id)
-        case .archived where wish == .purge:
-            throw Problem(.notFound, "task \(id) is no dead letter any more: no ledger keeps it", id: id)
-        case .archived:
-            throw Problem(
-                .alreadyFinished, "task \(id) has ended, and no ledger keeps it any more: submit it again", id: id)
-        case .unknown: throw unknownTask(id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
-        case .unconfirmed(let reason): throw Problem(.unconfirmed, reason, id: id)
         }
     }
 
@@ -79,20 +73,13 @@ extension API {
                 "?at", "must be a date and time of RFC 3339, such as \(clock().rfc3339), got \(quoted(text))")
         }
         guard time <= clock() else { throw Problem.invalid("?at", "must not lie ahead; it is \(clock().rfc3339) now") }
-        switch await service.task(id, at: time) {
+        switch try await ask(about: id, gone: goneHistory(id), { try await service.task(id, at: time) }) {
         case .found(let task): return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
         case .notAccepted(let first):
             throw Problem(.notFound, "task \(id) was accepted at \(first.rfc3339), later than that", id: id)
         case .notKept(let since):
             throw Problem(
                 .resultExpired, "the history of task \(id) is kept from \(since.rfc3339) on only", id: id)
-        case .archived, .expired:
-            throw Problem(
-                .resultExpired,
-                "task \(id) ended long ago: no ledger keeps its history any more. What is left is at /api/tasks/\(id)",
-                id: id)
-        case .unknown: throw unknownTask(id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
         }
     }
 
@@ -100,32 +87,33 @@ extension API {
     func events(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        switch await service.story(of: id) {
-        case .found(let story): return json(EventsDocument(story), reserving: 256 + 256 * story.transitions.count)
-        case .archived, .expired:
-            throw Problem(
-                .resultExpired,
-                "task \(id) ended long ago: no ledger keeps its history any more. What is left is at /api/tasks/\(id)",
-                id: id)
-        case .unknown: throw unknownTask(id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
-        }
+        let story = try await ask(about: id, gone: goneHistory(id)) { try await service.story(of: id) }
+        return json(EventsDocument(story), reserving: 256 + 256 * story.transitions.count)
+    }
+
+    private func goneHistory(_ id: TaskID) -> Problem {
+        Problem(
+            .resultExpired,
+            "task \(id) ended long ago: no ledger keeps its history any more. What is left is at /api/tasks/\(id)",
+            id: id)
     }
 
     /// `GET /api/tasks/{id}/why`
     func why(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        switch await service.story(of: id) {
-        case .found(let story): return json(WhyDocument(story))
-        case .archived, .expired:
-            return json(
-                WhyDocument(
-                    id, Explanation(reason: .ended, detail: "it ended long ago: /api/tasks/\(id) shows what is left")))
-        case .unknown: throw unknownTask(id)
-        // The very thing that is asked for.
-        case .unavailable(let reason):
-            return json(WhyDocument(id, Explanation(reason: .ownerUnreachable, detail: reason)))
+        do {
+            return json(WhyDocument(try await service.story(of: id)))
+        } catch {
+            switch error {
+            case .archived, .expired:
+                let detail = "it ended long ago: /api/tasks/\(id) shows what is left"
+                return json(WhyDocument(id, Explanation(reason: .ended, detail: detail)))
+            case .unknown: throw unknownTask(id)
+            // The very thing that is asked for.
+            case .unavailable(let reason), .unconfirmed(let reason):
+                return json(WhyDocument(id, Explanation(reason: .ownerUnreachable, detail: reason)))
+            }
         }
     }
 }

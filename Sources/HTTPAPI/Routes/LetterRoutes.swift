@@ -27,16 +27,15 @@ extension API {
     func letter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        switch await service.task(id, wait: nil) {
-        case .found(let task) where task.status == .failed:
-            return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
-        case .found(let task):
+        let task = try await ask(about: id, gone: goneLetter(id)) { try await service.task(id, wait: nil).get() }
+        guard task.status == .failed else {
             throw Problem(.notFound, "task \(id) is \(task.status.name): it is no dead letter", id: id)
-        case .archived, .expired:
-            throw Problem(.notFound, "task \(id) is no dead letter any more: no ledger keeps it", id: id)
-        case .unknown: throw unknownTask(id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
         }
+        return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+    }
+
+    func goneLetter(_ id: TaskID) -> Problem {
+        Problem(.notFound, "task \(id) is no dead letter any more: no ledger keeps it", id: id)
     }
 
     /// `POST /api/dead-letters/{id}/retry`
@@ -47,14 +46,14 @@ extension API {
         if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
             throw Problem(.wrongState, "task \(id) is \(task.status.name): it is no dead letter", id: id)
         }
-        return try answer(await service.carryOut(.retry, for: id), to: .retry, id)
+        return try await carryOut(.retry, for: id)
     }
 
     /// `POST /api/dead-letters/{id}/purge`
     func purgeLetter(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        return try answer(await service.carryOut(.purge, for: id), to: .purge, id)
+        return try await carryOut(.purge, for: id)
     }
 
     /// `POST /api/dead-letters/retry`
@@ -80,10 +79,11 @@ extension API {
                 document.skipped?.append(id)
                 continue
             }
-            switch await service.carryOut(wish, for: id) {
+            // Dropped: the client is told that it was skipped.
+            switch try? await service.carryOut(wish, for: id) {
             case .done: document.count += 1
             case .refused(.full, _): document.left += 1
-            case .refused, .archived, .unknown, .unavailable, .unconfirmed: document.skipped?.append(id)
+            case .refused, nil: document.skipped?.append(id)
             }
         }
         return document

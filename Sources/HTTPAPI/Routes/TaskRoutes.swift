@@ -277,14 +277,12 @@ extension API {
     /// `DELETE /api/tasks/{id}`
     func cancel(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
-        switch await service.cancel(id) {
+        let gone = Problem(.alreadyFinished, "task \(id) has ended: nothing is left to cancel", id: id)
+        switch try await ask(about: id, gone: gone, { try await service.cancel(id) }) {
         case .cancelled(let task): return json(TaskDocument(task), reserving: size(of: task))
         case .requested(let task): return json(TaskDocument(task), status: .accepted, reserving: size(of: task))
         case .finished(let task):
             throw Problem(.alreadyFinished, "task \(id) is \(task.status.name): nothing is left to cancel", id: id)
-        case .archived: throw Problem(.alreadyFinished, "task \(id) has ended: nothing is left to cancel", id: id)
-        case .unknown: throw unknownTask(id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
         }
     }
 }

@@ -131,19 +131,19 @@ extension API {
     /// The message that was published by the same request before.
     private func published(_ id: TaskID, on topic: String) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
-        switch await service.workflow(id) {
-        case .found(let workflow):
+        do {
+            let workflow = try await service.workflow(id)
             return json(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
-        case .archived(let bytes):
+        } catch .archived(let bytes) {
             // Dropped: the client is told that it is damaged.
             guard let document = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(bytes)) else {
                 throw Problem(.internalError, "the registry's document of the message \(id) is damaged", id: id)
             }
             return json(PublishedDocument(topic: topic, document), headers: headers)
-        case .expired:
+        } catch .expired {
             throw Problem(
                 .resultExpired, "this was published before as \(id), whose result_ttl is over", id: id)
-        case .unknown, .unavailable:
+        } catch {
             throw Problem(
                 .unavailable, "this was published before as \(id), of which nothing can be told now", id: id,
                 headers: [.location: "/api/workflows/\(id)", .retryAfter: "1"])

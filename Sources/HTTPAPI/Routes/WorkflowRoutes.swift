@@ -47,14 +47,15 @@ extension API {
     /// The workflow that was accepted for the same request before.
     private func repeated(_ id: TaskID) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
-        switch await service.workflow(id) {
-        case .found(let workflow):
+        do {
+            let workflow = try await service.workflow(id)
             return json(WorkflowDocument(workflow), headers: headers, reserving: 512 + 512 * workflow.tasks.count)
-        case .archived(let document): return try archived(document, id, headers)
-        case .expired:
+        } catch .archived(let document) {
+            return try archived(document, id, headers)
+        } catch .expired {
             throw Problem(
                 .resultExpired, "this request was accepted before as workflow \(id), whose result_ttl is over", id: id)
-        case .unknown, .unavailable:
+        } catch {
             throw Problem(
                 .unavailable,
                 "this request was accepted before as workflow \(id), of which nothing can be told now", id: id,
@@ -67,23 +68,14 @@ extension API {
         let id = try taskID(request)
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let workflow: WorkflowSnapshot
-        switch await service.workflow(id) {
-        case .found(let found): workflow = found
-        case .archived, .expired:
-            throw Problem(.alreadyFinished, "workflow \(id) has ended: it takes no more tasks", id: id)
-        case .unknown: throw Problem(.notFound, "there is no workflow \(id)", id: id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
-        }
-        let steps = workflow.tasks.filter { $0.spec.workflow?.isStep == true }
-        let known = Dictionary(
-            steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
+        let gone = Problem(.alreadyFinished, "workflow \(id) has ended: it takes no more tasks", id: id)
+        let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.workflow(id).refs }
         var draft = try WorkflowParser.parse(request.body, now: clock(), settings: service.settings, known: known)
         TraceParent(of: request.headers)?.mark(&draft)
         try await declareTypes(of: request)
         var all = known
         // Also if none is new: what is there may not be committed, and is once this is answered.
-        switch await service.extend(id, with: draft) {
+        switch try await ask(aboutWorkflow: id, gone: gone, { try await service.extend(id, with: draft) }) {
         case .accepted(let ids): for (step, task) in zip(draft.steps, ids) { all[step.ref] = task }
         case .refused(.unknownParents, _):
             throw Problem.invalid("/tasks", "a task depends on tasks that do not exist; nothing was added")
@@ -94,9 +86,6 @@ extension API {
                 .wrongState, "workflow \(id) is about to end, or has ended: it takes no more tasks", id: id)
         case .taken:
             throw Problem(.wrongState, "another task was given one of these refs just now: try again", id: id)
-        case .unknown: throw Problem(.notFound, "there is no workflow \(id)", id: id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
-        case .unconfirmed(let reason): throw Problem(.unconfirmed, reason, id: id)
         }
         return json(ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reserving: 128 * (all.count + 1))
     }
@@ -112,13 +101,14 @@ extension API {
     func workflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        switch await service.workflow(id) {
-        case .found(let workflow):
-            return json(WorkflowDocument(workflow), reserving: 512 + 512 * workflow.tasks.count)
-        case .archived(let document): return try archived(document, id, [:])
-        case .unknown: throw Problem(.notFound, "there is no workflow \(id)", id: id)
-        case .expired: throw Problem(.resultExpired, "workflow \(id) ended, and its result_ttl is over", id: id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
+        let gone = Problem(.resultExpired, "workflow \(id) ended, and its result_ttl is over", id: id)
+        return try await ask(aboutWorkflow: id, gone: gone) {
+            do {
+                let workflow = try await service.workflow(id)
+                return json(WorkflowDocument(workflow), reserving: 512 + 512 * workflow.tasks.count)
+            } catch Untold.archived(let document) {
+                return try archived(document, id, [:])
+            }
         }
     }
 
@@ -135,24 +125,23 @@ extension API {
     func cancelWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        switch await service.workflow(id) {
-        case .found: break
-        case .archived: throw Problem(.alreadyFinished, "workflow \(id) has ended: nothing is left to cancel", id: id)
-        case .unknown: throw Problem(.notFound, "there is no workflow \(id)", id: id)
-        case .expired: throw Problem(.alreadyFinished, "workflow \(id) has ended: nothing is left to cancel", id: id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
+        let ended = Problem(.alreadyFinished, "workflow \(id) has ended: nothing is left to cancel", id: id)
+        try await ask(aboutWorkflow: id, gone: ended) {
+            // A task that is no workflow must not be cancelled here.
+            _ = try await service.workflow(id)
+            if case .finished = try await service.cancel(id) { throw ended }
         }
-        switch await service.cancel(id) {
-        case .cancelled, .requested:
-            guard case .found(let workflow) = await service.workflow(id) else {
-                throw Problem.unavailable("workflow \(id) is cancelled; what is left of it cannot be told now")
-            }
-            return json(
-                WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
-        case .finished, .archived:
-            throw Problem(.alreadyFinished, "workflow \(id) has ended: nothing is left to cancel", id: id)
-        case .unknown: throw Problem(.notFound, "there is no workflow \(id)", id: id)
-        case .unavailable(let reason): throw Problem.unavailable(reason)
+        // Dropped: that it is cancelled matters more to the client than why the rest cannot be told.
+        guard let workflow = try? await service.workflow(id) else {
+            throw Problem.unavailable("workflow \(id) is cancelled; what is left of it cannot be told now")
         }
+        return json(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
+    }
+
+    private func ask<Value>(
+        aboutWorkflow id: TaskID, gone: Problem, _ question: () async throws -> Value
+    ) async throws -> Value {
+        let unknown = Problem(.notFound, "there is no workflow \(id)", id: id)
+        return try await ask(about: id, unknown: unknown, gone: gone, question)
     }
 }

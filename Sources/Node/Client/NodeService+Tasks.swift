@@ -4,18 +4,6 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// What the owner of a task says of it.
-enum OwnersWord<Value: Sendable>: Sendable {
-    case told(Value, TaskSnapshot, by: NodeName)
-    /// Only the registry has the task: its JSON document.
-    case archived([UInt8])
-    case unknown
-    /// It ended, and its result's time is up.
-    case expired
-    /// Nobody who may own it can be asked now, and why.
-    case unavailable(String)
-}
-
 /// Finding, listing and cancelling tasks anywhere in the cluster.
 extension NodeService {
     /// First the primary of the ledger that the id hints at; then everybody; then the registry. "Unknown" only if nobody
@@ -128,21 +116,14 @@ extension NodeService {
     /// - Parameter question: nil: the owner does not answer, or does not have the task any more.
     func ownersWord<Value>(
         on id: TaskID, _ question: (TaskSnapshot, NodeName) async -> Value?
-    ) async -> OwnersWord<Value> {
+    ) async throws(Untold) -> (Value, task: TaskSnapshot, owner: NodeName) {
         let began = node.now
         while true {
-            let snapshot: TaskSnapshot
-            switch await find(id, wait: .zero) {
-            case .found(let found): snapshot = found
-            case .archived(let document): return .archived(document)
-            case .unknown: return .unknown
-            case .expired: return .expired
-            case .unavailable(let reason): return .unavailable(reason)
-            }
+            let snapshot = try await find(id, wait: .zero).get()
             let owner = snapshot.owner ?? node.name
-            if let value = await question(snapshot, owner) { return .told(value, snapshot, by: owner) }
+            if let value = await question(snapshot, owner) { return (value, snapshot, owner) }
             guard node.now - began < Limits.ownerPatience else {
-                return .unavailable("\(owner), which owns it, does not answer, or is handing it over: try again")
+                throw .unavailable("\(owner), which owns it, does not answer, or is handing it over: try again")
             }
             await sleep(Limits.ownerPause)
         }
@@ -230,27 +211,21 @@ extension NodeService {
             searchedUntil: found.count < query.limit ? end : nil, missing: missing)
     }
 
-    func cancel(_ id: TaskID) async -> CancelOutcome {
-        let owner: NodeName
-        switch await find(id, wait: .zero) {
-        case .found(let snapshot):
-            guard !snapshot.status.isFinal else { return .finished(snapshot) }
-            owner = snapshot.owner ?? node.name
-        case .archived, .expired: return .archived
-        case .unknown: return .unknown
-        case .unavailable(let reason): return .unavailable(reason)
-        }
+    func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome {
+        let task = try await find(id, wait: .zero).get()
+        guard !task.status.isFinal else { return .finished(task) }
+        let owner = task.owner ?? node.name
         guard case .success(let reply) = await node.call(.cancel, id, at: owner, within: .seconds(5)) else {
-            return .unavailable("\(owner), which owns it, does not answer: it may have been cancelled")
+            throw .unavailable("\(owner), which owns it, does not answer: it may have been cancelled")
         }
-        guard let record = reply.record else { return .unavailable("it is changing owners: try again") }
+        guard let record = reply.record else { throw .unavailable("it is changing owners: try again") }
         let snapshot = TaskSnapshot(
             record, owner: owner, in: await actors.views.view, at: node.now, timestamp: node.timestamp)
         switch reply.decision {
         case .cancelled: return .cancelled(snapshot)
         case .requested: return .requested(snapshot)
         case .finished: return .finished(snapshot)
-        case .unknown: return .unknown
+        case .unknown: throw .unknown
         }
     }
 }

@@ -8,14 +8,8 @@ import ApusWire
 /// Changing tasks, running them again, dead letters and histories, anywhere in the cluster: the node that is asked forwards
 /// to the owner.
 extension NodeService {
-    func carryOut(_ wish: TaskWish, for id: TaskID) async -> WishOutcome {
-        let owner: NodeName
-        switch await find(id, wait: .zero) {
-        case .found(let snapshot): owner = snapshot.owner ?? node.name
-        case .archived, .expired: return .archived
-        case .unknown: return .unknown
-        case .unavailable(let reason): return .unavailable(reason)
-        }
+    func carryOut(_ wish: TaskWish, for id: TaskID) async throws(Untold) -> WishOutcome {
+        let owner = try await find(id, wait: .zero).get().owner ?? node.name
         switch await node.call(.wish, WishRequest(task: id, wish: wish), at: owner, within: .seconds(5)) {
         case .success(let reply):
             let view = await actors.views.view
@@ -25,16 +19,16 @@ extension NodeService {
             switch reply.decision {
             case .done where snapshot != nil || wish == .purge: return .done(wish == .purge ? nil : snapshot)
             case .done, .unsettled:
-                return .unavailable("\(owner) cannot tell yet: ask for the task, and try again if nothing has changed")
+                throw .unavailable("\(owner) cannot tell yet: ask for the task, and try again if nothing has changed")
             // It was there a moment ago.
-            case .unknown: return .unavailable("it is changing owners: try again")
+            case .unknown: throw .unavailable("it is changing owners: try again")
             case .running, .ended, .notEnded, .completed, .noLetter, .wouldExpire, .full, .inWorkflow:
                 return .refused(reply.decision, snapshot)
             }
         case .failure(let error) where error.mayHaveArrived:
-            return .unconfirmed("\(owner), which owns it, did not answer in time: it may have been done")
+            throw .unconfirmed("\(owner), which owns it, did not answer in time: it may have been done")
         case .failure(let error):
-            return .unavailable("\(owner), which owns it, cannot be asked (\(error.sentence)): nothing was done")
+            throw .unavailable("\(owner), which owns it, cannot be asked (\(error.sentence)): nothing was done")
         }
     }
 
@@ -78,40 +72,27 @@ extension NodeService {
 
     // MARK: Histories
 
-    func story(of id: TaskID) async -> StoryLookup {
-        switch await ownersWord(on: id, { _, owner in await inspect(id, at: owner) }) {
-        case .told(let inspection, _, let owner):
-            let record = inspection.record
-            let snapshot = TaskSnapshot(
-                record, owner: owner, in: await actors.views.view, at: node.now, timestamp: node.timestamp)
-            return .found(
-                TaskStory(
-                    task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
-                    cut: Int(record.history.cut), explanation: await explain(inspection, snapshot, owner)))
-        case .archived(let document): return .archived(document)
-        case .unknown: return .unknown
-        case .expired: return .expired
-        case .unavailable(let reason): return .unavailable(reason)
-        }
+    func story(of id: TaskID) async throws(Untold) -> TaskStory {
+        let (inspection, _, owner) = try await ownersWord(on: id) { await inspect(id, at: $1) }
+        let record = inspection.record
+        let snapshot = TaskSnapshot(
+            record, owner: owner, in: await actors.views.view, at: node.now, timestamp: node.timestamp)
+        return TaskStory(
+            task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
+            cut: Int(record.history.cut), explanation: await explain(inspection, snapshot, owner))
     }
 
     /// The history comes from its owner; what does not change, and the result, with the task itself.
-    func task(_ id: TaskID, at time: Timestamp) async -> EarlierLookup {
-        switch await ownersWord(on: id, { _, owner in await inspect(id, at: owner) }) {
-        case .told(let inspection, let present, _):
-            let (now, wallClock) = (node.now, node.timestamp.milliseconds)
-            let then = inspection.record.state(at: time) {
-                Timestamp(milliseconds: wallClock + ($0 - now).milliseconds)
-            }
-            switch then {
-            case .found(let state): return .found(present.as(state))
-            case .notAccepted: return .notAccepted(at: id.createdAt)
-            case .notKept(let since): return .notKept(since: since)
-            }
-        case .archived: return .archived
-        case .unknown: return .unknown
-        case .expired: return .expired
-        case .unavailable(let reason): return .unavailable(reason)
+    func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup {
+        let (inspection, present, _) = try await ownersWord(on: id) { await inspect(id, at: $1) }
+        let (now, wallClock) = (node.now, node.timestamp.milliseconds)
+        let then = inspection.record.state(at: time) {
+            Timestamp(milliseconds: wallClock + ($0 - now).milliseconds)
+        }
+        switch then {
+        case .found(let state): return .found(present.as(state))
+        case .notAccepted: return .notAccepted(at: id.createdAt)
+        case .notKept(let since): return .notKept(since: since)
         }
     }
 

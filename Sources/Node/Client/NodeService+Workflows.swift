@@ -41,7 +41,7 @@ extension NodeService {
         return .accepted(accepted)
     }
 
-    func extend(_ id: TaskID, with more: WorkflowDraft) async -> WorkflowExtension {
+    func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension {
         let known = await taskTypes(for: more.taskTypes)
         let unknown = more.taskTypes.subtracting(known).sorted()
         if let first = unknown.first {
@@ -55,48 +55,47 @@ extension NodeService {
         switch await find(id, wait: .zero) {
         case .found(let snapshot): owner = snapshot.owner ?? node.name
         case .archived, .expired: return .over
-        case .unknown: return .unknown
-        case .unavailable(let reason): return .unavailable(reason)
+        case .unknown: throw .unknown
+        case .unavailable(let reason): throw .unavailable(reason)
         }
         let view = await actors.views.view
         guard let ledger = view?.ledgers.first(where: { TaskID.tag(of: $0.id) == id.ledgerTag })?.id else {
-            return .unavailable("the workflow's ledger is changing owners: try again")
+            throw .unavailable("the workflow's ledger is changing owners: try again")
         }
         let ids = await actors.queue.idsFor(ledger, count: more.steps.count)
         let request = ExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
         switch await node.call(.extend, request, at: owner, within: .seconds(5)) {
         case .success(.done): return .accepted(ids)
-        case .success(.unknown): return .unavailable("it is changing owners: try again")
+        case .success(.unknown): throw .unavailable("it is changing owners: try again")
         case .success(.over): return .over
         case .success(.taken): return .taken
         case .success(.full):
             return .refused(.full(retryAfter: await actors.queue.retryAfter(more.steps.map(\.spec))), step: nil)
         case .failure(let error) where error.mayHaveArrived:
-            return .unconfirmed("\(owner), which owns it, did not answer in time: they may have been added")
+            throw .unconfirmed("\(owner), which owns it, did not answer in time: they may have been added")
         case .failure(let error):
-            return .unavailable("\(owner), which owns it, cannot be asked (\(error.sentence)): nothing was added")
+            throw .unavailable("\(owner), which owns it, cannot be asked (\(error.sentence)): nothing was added")
         }
     }
 
-    func workflow(_ id: TaskID) async -> WorkflowLookup {
-        let word = await ownersWord(on: id) { task, owner -> [TaskRecord]? in
-            guard task.spec.isWorkflow else { return [] }
-            return node.value(
-                of: await node.call(.workflow, id, at: owner, within: .seconds(2)), at: .question,
-                "the owner of a workflow is asked again") ?? nil
-        }
-        switch word {
-        case .told(let records, _, let owner):
+    func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot {
+        do throws(Untold) {
+            let (records, _, owner) = try await ownersWord(on: id, workflowRecords)
             let view = await actors.views.view
-            return WorkflowSnapshot(records, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
-                .map { .found($0) } ?? .unknown
-        case .archived(let document):
-            guard ArchivedTask.members(of: document)?["progress"] != nil else { return .unknown }
-            return .archived(document)
-        case .unknown: return .unknown
-        case .expired: return .expired
-        case .unavailable(let reason): return .unavailable(reason)
+            let workflow = WorkflowSnapshot(records, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
+            guard let workflow else { throw .unknown }
+            return workflow
+        } catch .archived(let document) where ArchivedTask.members(of: document)?["progress"] == nil {
+            // The document is that of a task.
+            throw .unknown
         }
+    }
+
+    private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
+        guard task.spec.isWorkflow else { return [] }
+        return node.value(
+            of: await node.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .question,
+            "the owner of a workflow is asked again") ?? nil
     }
 }
 
@@ -127,7 +126,9 @@ extension NodeService {
                 throw HandlerError(type: "added_tasks_refused", message: excess, isRetryable: false)
             }
             // Also if none is missing: what is there may not be committed, and is once this is answered.
-            switch await extend(workflow, with: draft) {
+            let outcome: WorkflowExtension
+            do { outcome = try await extend(workflow, with: draft) } catch { throw Self.failure(error, workflow) }
+            switch outcome {
             case .accepted(let ids):
                 let added = Dictionary(zip(missing.map(\.ref), ids), uniquingKeysWith: { first, _ in first })
                 if missing.count < tasks.count {
@@ -148,8 +149,7 @@ extension NodeService {
                     type: "unknown_task_type",
                     message: "no node has a handler for \(types.joined(separator: ", "))"
                         + (nearest.map { ", did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
-            case .over, .unknown: throw Self.over(workflow)
-            case .unavailable(let reason), .unconfirmed(let reason): throw Self.unavailable(reason)
+            case .over: throw Self.over(workflow)
             }
         }
         throw Self.unavailable("others add tasks to workflow \(workflow) all the time")
@@ -178,13 +178,13 @@ extension NodeService {
     }
 
     private func refs(of id: TaskID) async throws(HandlerError) -> [String: TaskID] {
-        switch await workflow(id) {
-        case .found(let found):
-            let steps = found.tasks.filter { $0.spec.workflow?.isStep == true }
-            return Dictionary(
-                steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
-        case .archived, .expired, .unknown: throw Self.over(id)
-        case .unavailable(let reason): throw Self.unavailable(reason)
+        do { return try await workflow(id).refs } catch { throw Self.failure(error, id) }
+    }
+
+    private static func failure(_ untold: Untold, _ id: TaskID) -> HandlerError {
+        switch untold {
+        case .archived, .expired, .unknown: over(id)
+        case .unavailable(let reason), .unconfirmed(let reason): unavailable(reason)
         }
     }
 

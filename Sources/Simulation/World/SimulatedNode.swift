@@ -349,3 +349,15 @@ package final class SimulatedNode: @unchecked Sendable {
         return world.timeline.enter(process, isOnLoop: true) { body(core) }
     }
 }
+
+extension ClusterService {
+    /// An answer as a value, since checkers judge what is thrown as well. Swift infers no type for what a closure throws.
+    package func result<Value>(of question: (any ClusterService) async throws -> Value) async -> Result<Value, Untold> {
+        do {
+            return .success(try await question(self))
+        } catch {
+            guard let untold = error as? Untold else { preconditionFailure("a service throws Untold, not \(error)") }
+            return .failure(untold)
+        }
+    }
+}

@@ -67,8 +67,10 @@ import Testing
         colony.submit(1, to: 0, HandlerScript(milliseconds: 5, outcome: .failsForGood))
         colony.world.run(for: .seconds(2))
         let id = try #require(colony.accepted.first).id
-        let (outcome, isCommitted) = try Self.ask(colony, about: id) { await $0.carryOut(.retry, for: id) }
-        guard case .done(let task?) = outcome else {
+        let (outcome, isCommitted) = try Self.ask(colony, about: id) {
+            await $0.result { try await $0.carryOut(.retry, for: id) }
+        }
+        guard case .success(.done(let task?)) = outcome else {
             Issue.record("\(outcome)")
             return
         }

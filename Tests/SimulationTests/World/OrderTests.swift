@@ -134,7 +134,8 @@ import Testing
         colony.world.run(for: .milliseconds(500))
         let outcomes = try Self.ask(colony, at: 1) { await $0.submit([TaskSpec(type: "t")]) }
         guard case .accepted(let task)? = outcomes.first,
-            case .found(let story) = try Self.ask(colony, at: 2, { await $0.story(of: task.id) })
+            case .success(let story) = try Self.ask(
+                colony, at: 2, { await $0.result { try await $0.story(of: task.id) } })
         else {
             Issue.record("no story")
             return

@@ -70,7 +70,8 @@ import Testing
         #expect(Self.runs(colony, of: ids).isEmpty)
         #expect(Self.runs(colony, of: others).count == 5)
         let first = ids[0]
-        guard case .found(let story)? = Self.ask(colony, at: 2, { await $0.story(of: first) }) else {
+        guard case .success(let story)? = Self.ask(colony, at: 2, { await $0.result { try await $0.story(of: first) } })
+        else {
             Issue.record("no story")
             return
         }

@@ -38,14 +38,18 @@ import Testing
         #expect(page?.tasks.map(\.id) == [id])
         let none = Self.ask(colony, at: 1) { await $0.tasks(TaskQuery(statuses: [.failed], age: .seconds(3600))) }
         #expect(none?.tasks == [])
-        guard case .done(let snapshot?)? = Self.ask(colony, at: 2, { await $0.carryOut(.retry, for: id) }) else {
+        guard
+            case .success(.done(let snapshot?))? = Self.ask(
+                colony, at: 2, { await $0.result { try await $0.carryOut(.retry, for: id) } })
+        else {
             Issue.record("it was not run again")
             return
         }
         #expect(snapshot.run == 2)
         #expect(colony.until(.seconds(10)) { colony.world.observations.runs.count == 2 })
         colony.world.run(for: .seconds(1))
-        guard case .found(let story)? = Self.ask(colony, at: 1, { await $0.story(of: id) }) else {
+        guard case .success(let story)? = Self.ask(colony, at: 1, { await $0.result { try await $0.story(of: id) } })
+        else {
             Issue.record("no story")
             return
         }
@@ -90,24 +94,28 @@ import Testing
             Issue.record("it was not accepted")
             return
         }
-        guard case .found(let story)? = Self.ask(colony, at: 1, { await $0.story(of: task.id) }) else {
+        guard
+            case .success(let story)? = Self.ask(colony, at: 1, { await $0.result { try await $0.story(of: task.id) } })
+        else {
             Issue.record("no story")
             return
         }
         #expect(story.explanation.reason == .notDue)
         #expect(story.explanation.until != nil)
         let changed = Self.ask(colony, at: 2) {
-            await $0.carryOut(.change(priority: .critical, delay: 0), for: task.id)
+            await $0.result { try await $0.carryOut(.change(priority: .critical, delay: 0), for: task.id) }
         }
-        guard case .done(let snapshot?)? = changed else {
+        guard case .success(.done(let snapshot?))? = changed else {
             Issue.record("it was not changed")
             return
         }
         #expect(snapshot.spec.priority == .critical)
         #expect(colony.until(.seconds(5)) { colony.world.observations.runs.count == 1 })
         colony.world.run(for: .seconds(1))
-        let late = Self.ask(colony, at: 2) { await $0.carryOut(.change(priority: .low, delay: nil), for: task.id) }
-        guard case .refused(.ended, _)? = late else {
+        let late = Self.ask(colony, at: 2) {
+            await $0.result { try await $0.carryOut(.change(priority: .low, delay: nil), for: task.id) }
+        }
+        guard case .success(.refused(.ended, _))? = late else {
             Issue.record("\(String(describing: late))")
             return
         }
@@ -120,8 +128,8 @@ import Testing
         colony.world.run(for: .seconds(10))
         let page = Self.ask(colony, at: 1) { await $0.tasks(TaskQuery(statuses: [.failed])) }
         #expect(page?.tasks.count == 3)
-        let told = Self.ask(colony, at: 2) { await $0.carryOut(.retry, for: id) }
-        guard case .done(let snapshot?)? = told else {
+        let told = Self.ask(colony, at: 2) { await $0.result { try await $0.carryOut(.retry, for: id) } }
+        guard case .success(.done(let snapshot?))? = told else {
             Issue.record("\(String(describing: told))")
             return
         }

@@ -45,16 +45,16 @@ final class AnswerChecker: @unchecked Sendable {
         case .task(let id, .unknown, let node, let asked): deny(id, "unknown", by: node, asked)
         case .task(let id, .expired, let node, let asked): deny(id, "expired", by: node, asked)
         case .task(_, .unavailable, _, _): nil
-        case .cancel(let id, .cancelled(let snapshot), let node, let asked),
-            .cancel(let id, .finished(let snapshot), let node, let asked):
+        case .cancel(let id, .success(.cancelled(let snapshot)), let node, let asked),
+            .cancel(let id, .success(.finished(let snapshot)), let node, let asked):
             take(id, snapshot, from: node, asked)
-        case .cancel(let id, .unknown, let node, let asked): deny(id, "unknown", by: node, asked)
+        case .cancel(let id, .failure(.unknown), let node, let asked): deny(id, "unknown", by: node, asked)
         case .cancel: nil
         case .wish(let wish, let id, let outcome, let node, let asked): judge(wish, id, outcome, from: node, asked)
-        case .story(let id, .found(let story), let node, let asked): judge(story, id, from: node, asked)
-        case .story(let id, .unknown, let node, let asked): deny(id, "unknown", by: node, asked)
-        case .story(let id, .expired, let node, let asked): deny(id, "expired", by: node, asked)
-        case .story(_, .archived, _, _), .story(_, .unavailable, _, _): nil
+        case .story(let id, .success(let story), let node, let asked): judge(story, id, from: node, asked)
+        case .story(let id, .failure(.unknown), let node, let asked): deny(id, "unknown", by: node, asked)
+        case .story(let id, .failure(.expired), let node, let asked): deny(id, "expired", by: node, asked)
+        case .story: nil
         case .workflow(let id, let lookup, let node, let asked): judge(lookup, id, by: node, asked)
         case .added(let addition): check(addition)
         case .sweep(let sweep, let outcome, _, let asked): judge(sweep, outcome, asked)
@@ -64,8 +64,8 @@ final class AnswerChecker: @unchecked Sendable {
         case .list(let customer, let page, let node, let asked):
             ListChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
                 .violation(after: page, by: node, isExcused: isExcused)
-        case .past(let id, _, .unknown, let node, let asked): deny(id, "unknown", by: node, asked)
-        case .past(let id, _, .expired, let node, let asked): deny(id, "expired", by: node, asked)
+        case .past(let id, _, .failure(.unknown), let node, let asked): deny(id, "unknown", by: node, asked)
+        case .past(let id, _, .failure(.expired), let node, let asked): deny(id, "expired", by: node, asked)
         case .past(let id, let at, let lookup, let node, _): judgePast(of: id, at: at, lookup, by: node)
         case .pulse(let pulse, let past, let asked):
             pulses.problem(of: pulse, past: past, asked: asked, at: world.now).map {
@@ -114,21 +114,21 @@ final class AnswerChecker: @unchecked Sendable {
     // MARK: Wishes
 
     private func judge(
-        _ wish: TaskWish, _ id: TaskID, _ outcome: WishOutcome, from node: Int, _ asked: Instant
+        _ wish: TaskWish, _ id: TaskID, _ outcome: Result<WishOutcome, Untold>, from node: Int, _ asked: Instant
     ) -> Violation? {
         switch outcome {
-        case .done(let snapshot?):
+        case .success(.done(let snapshot?)):
             if case .change(let priority, let delay) = wish {
                 submissions.changed(id, priority: priority, delay: delay, asked: asked, at: world.now)
             }
             // It may have ended again meanwhile.
             return take(id, snapshot, from: node, asked)
-        case .refused(_, let snapshot?): return take(id, snapshot, from: node, asked)
-        case .unknown: return deny(id, "unknown", by: node, asked)
-        case .done(nil) where wish == .purge:
+        case .success(.refused(_, let snapshot?)): return take(id, snapshot, from: node, asked)
+        case .failure(.unknown): return deny(id, "unknown", by: node, asked)
+        case .success(.done(nil)) where wish == .purge:
             submissions.purged(id, at: world.now)
             return nil
-        case .done(nil), .refused(_, nil), .archived, .unavailable, .unconfirmed: return nil
+        case .success(.done(nil)), .success(.refused(_, nil)), .failure: return nil
         }
     }
 
@@ -158,18 +158,20 @@ final class AnswerChecker: @unchecked Sendable {
     }
 
     /// A workflow that was acknowledged is not denied, and stays as it has ended.
-    private func judge(_ lookup: WorkflowLookup, _ id: TaskID, by node: Int, _ asked: Instant) -> Violation? {
+    private func judge(_ lookup: Result<WorkflowSnapshot, Untold>, _ id: TaskID, by node: Int, _ asked: Instant)
+        -> Violation?
+    {
         guard let known = submissions.workflows[id], let accepted = known.acceptedAt, accepted < asked,
             !inspector.isExcused(id, since: known.sentAt)
         else { return nil }
         switch lookup {
-        case .unknown, .expired:
+        case .failure(.unknown), .failure(.expired):
             if hasGoneWithRegistry(id) { return nil }
             return Violation(.denied, "node \(node) says that the workflow \(id) is unknown", at: world.now)
-        case .found(let workflow):
+        case .success(let workflow):
             guard workflow.root.status.isFinal else { return nil }
             return submissions.workflows.tell(id, workflow.root.status, at: world.now)
-        case .archived, .unavailable: return nil
+        case .failure: return nil
         }
     }
 
@@ -193,7 +195,9 @@ final class AnswerChecker: @unchecked Sendable {
             id, run: story.task.run, priority: story.task.spec.priority, asked: asked, at: world.now)
     }
 
-    private func judgePast(of id: TaskID, at time: Instant, _ lookup: EarlierLookup, by node: Int) -> Violation? {
+    private func judgePast(of id: TaskID, at time: Instant, _ lookup: Result<EarlierLookup, Untold>, by node: Int)
+        -> Violation?
+    {
         guard let known = submissions[id], !isExcused(id) else { return nil }
         stage.lookAtClocks()
         let past = PastChecker(id: id, known: known, time: time, world: world, stage: stage)

@@ -38,19 +38,19 @@ struct PastChecker {
     }
 
     /// Nil: nothing is wrong with the answer.
-    func problem(of lookup: EarlierLookup, mayBeRetried: Bool) -> String? {
+    func problem(of lookup: Result<EarlierLookup, Untold>, mayBeRetried: Bool) -> String? {
         switch lookup {
-        case .notAccepted(let at):
+        case .success(.notAccepted(let at)):
             if timestamp >= at { return "was accepted later, at \(at.milliseconds)" }
             guard let accepted = known.acceptedAt, accepted < before else { return nil }
             return "was not accepted yet; its client was told at \(accepted)"
-        case .notKept(let since):
+        case .success(.notKept(let since)):
             return timestamp < since ? nil : "is not kept before \(since.milliseconds)"
-        case .found(let state):
+        case .success(.found(let state)):
             if known.sentAt > after { return "was there; it was sent at \(known.sentAt)" }
             if state.run > 1, !mayBeRetried { return "was in run \(state.run), and nobody has asked for that" }
             return outcomeProblem(state) ?? priorityProblem(state) ?? attemptProblem(state)
-        case .archived, .unknown, .expired, .unavailable: return nil
+        case .failure: return nil
         }
     }
 

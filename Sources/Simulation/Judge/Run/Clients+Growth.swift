@@ -42,18 +42,18 @@ extension Clients {
         }
         guard isReachable(node) else { return again() }
         call("an extension of the workflow \(id)", at: node) {
-            await $0.extend(id, with: more)
+            await $0.result { try await $0.extend(id, with: more) }
         } _: { [self] outcome in
             switch outcome {
-            case .accepted(let ids):
+            case .success(.accepted(let ids)):
                 chronicle.note(world.now, "node \(node) adds \(ids) to the workflow \(id)")
                 let addition = Observations.Addition(
                     workflow: id, refs: more.steps.map(\.ref), ids: ids, task: id)
                 submissions.workflows.added(addition)
                 report(.added(addition))
             // They are there already, or it has ended.
-            case .taken, .over: break
-            case .refused, .unknownTaskTypes, .unknown, .unavailable, .unconfirmed, nil: again()
+            case .success(.taken), .success(.over): break
+            case .success(.refused), .success(.unknownTaskTypes), .failure, nil: again()
             }
         }
     }

@@ -138,7 +138,7 @@ extension Clients {
             guard isReachable(node) else { return }
             let asked = world.now
             call("a look at the message \(id)", at: node) {
-                await $0.workflow(id)
+                await $0.result { try await $0.workflow(id) }
             } _: { [self] lookup in
                 if let lookup { report(.workflow(id, lookup, by: node, asked: asked)) }
             }

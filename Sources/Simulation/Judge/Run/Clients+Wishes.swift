@@ -43,10 +43,10 @@ extension Clients {
         submissions.asked(wish, for: id, at: world.now)
         let asked = world.now
         call("a wish for \(id)", at: node) {
-            await $0.carryOut(wish, for: id)
+            await $0.result { try await $0.carryOut(wish, for: id) }
         } _: { [self] answer in
             guard let answer else { return }
-            if case .done = answer { counters.wishesDone += 1 }
+            if case .success(.done) = answer { counters.wishesDone += 1 }
             report(.wish(wish, id, answer, by: node, asked: asked))
         }
     }
@@ -122,7 +122,7 @@ extension Clients {
     private func tellStory(of id: TaskID, at node: Int) {
         let asked = world.now
         call("the story of \(id)", at: node) {
-            await $0.story(of: id)
+            await $0.result { try await $0.story(of: id) }
         } _: { [self] answer in
             if let answer { report(.story(id, answer, by: node, asked: asked)) }
         }
@@ -141,7 +141,7 @@ extension Clients {
         let asked = world.now
         counters.pasts += 1
         call("the past of \(id)", at: operation.node) {
-            await $0.task(id, at: VirtualClock.rightTimestamp(at))
+            await $0.result { try await $0.task(id, at: VirtualClock.rightTimestamp(at)) }
         } _: { [self] answer in
             if let answer { report(.past(id, at: at, answer, by: operation.node, asked: asked)) }
         }

@@ -67,7 +67,7 @@ extension Clients {
                 guard isReachable(node) else { return }
                 let asked = world.now
                 call("a look at the workflow \(id)", at: node) {
-                    await $0.workflow(id)
+                    await $0.result { try await $0.workflow(id) }
                 } _: { [self] lookup in
                     if let lookup { report(.workflow(id, lookup, by: node, asked: asked)) }
                 }
@@ -79,7 +79,7 @@ extension Clients {
             guard isReachable(node) else { return }
             submissions.workflows.askedToCancel(id)
             call("a cancellation of the workflow \(id)", at: node) {
-                await $0.cancel(id)
+                await $0.result { try await $0.cancel(id) }
             } _: { _ in
             }
         }

@@ -76,19 +76,19 @@ final class Clients: @unchecked Sendable {
         case keysFull(NodeName)
         /// The key is bound to a task for another request.
         case overwritten(bound: TaskID, TaskID, by: Int)
-        case cancel(TaskID, CancelOutcome, by: Int, asked: Instant)
-        case wish(TaskWish, TaskID, WishOutcome, by: Int, asked: Instant)
+        case cancel(TaskID, Result<CancelOutcome, Untold>, by: Int, asked: Instant)
+        case wish(TaskWish, TaskID, Result<WishOutcome, Untold>, by: Int, asked: Instant)
         case sweep(LetterSweep, SweepOutcome, by: Int, asked: Instant)
         /// All tasks of this customer were cancelled.
         case recall(String, RecallOutcome, by: Int, asked: Instant)
         /// All tasks of this customer.
         case list(String, TaskPage, by: Int, asked: Instant)
-        case story(TaskID, StoryLookup, by: Int, asked: Instant)
-        case workflow(TaskID, WorkflowLookup, by: Int, asked: Instant)
+        case story(TaskID, Result<TaskStory, Untold>, by: Int, asked: Instant)
+        case workflow(TaskID, Result<WorkflowSnapshot, Untold>, by: Int, asked: Instant)
         /// Tasks were added to a workflow.
         case added(Observations.Addition)
         /// What a task was like at some time by a clock that is right.
-        case past(TaskID, at: Instant, EarlierLookup, by: Int, asked: Instant)
+        case past(TaskID, at: Instant, Result<EarlierLookup, Untold>, by: Int, asked: Instant)
         /// What those are told who watch. The past was asked for first.
         case pulse(ClusterPulse, past: ClusterHistory, asked: Instant)
         /// What came of a message of this topic, which was sent at that time.
@@ -96,7 +96,7 @@ final class Clients: @unchecked Sendable {
 
         var isDenial: Bool {
             switch self {
-            case .task(_, .unknown, _, _), .task(_, .expired, _, _), .cancel(_, .unknown, _, _): true
+            case .task(_, .unknown, _, _), .task(_, .expired, _, _), .cancel(_, .failure(.unknown), _, _): true
             default: false
             }
         }
@@ -293,11 +293,11 @@ final class Clients: @unchecked Sendable {
         submissions.askedToCancel(id)
         let asked = world.now
         call("a cancellation of \(id)", at: node) {
-            await $0.cancel(id)
+            await $0.result { try await $0.cancel(id) }
         } _: { [self] answer in
             guard let answer else { return }
             report(.cancel(id, answer, by: node, asked: asked))
-            if case .cancelled = answer { askAround(id, after: node) }
+            if case .success(.cancelled) = answer { askAround(id, after: node) }
         }
     }
 
