@@ -57,7 +57,6 @@ public protocol ClusterService: Sendable {
 
     /// Makes a schedule, or changes it.
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome
-    func deleteSchedule(_ name: String) async -> ScheduleOutcome
     /// All of them, ascending by name, or the one of this name, with what their homes know.
     func schedules(_ name: String?) async -> [ScheduleReport]
 

@@ -37,7 +37,6 @@ public enum ScheduleOutcome: Hashable, Sendable {
     /// The schedule as it is now.
     case made(ScheduleReport)
     case changed(ScheduleReport)
-    case deleted
     /// The node knows no such time zone, and why: 422.
     case unknownTimeZone(String)
     /// Its task has a callback, and this node has no secret to sign it with: 422.

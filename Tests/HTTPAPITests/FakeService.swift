@@ -261,6 +261,9 @@ final class FakeService: ClusterService {
     func change(_ operation: SettingsOperation) async -> SettingsOutcome {
         update { state in
             if let outcome = state.settingsOutcome { return outcome }
+            if case .deleteSchedule(let name) = operation, state.schedules.removeValue(forKey: name) != nil {
+                return .done(state.settings ?? ClusterSettings())
+            }
             do throws(SettingsRefusal) {
                 let settings = try (state.settings ?? ClusterSettings()).applying(operation, in: 7)
                 state.settings = settings
@@ -275,12 +278,6 @@ final class FakeService: ClusterService {
             if let outcome = state.scheduleOutcome { return outcome }
             let report = Samples.schedule(draft)
             return state.schedules.updateValue(report, forKey: draft.name) == nil ? .made(report) : .changed(report)
-        }
-    }
-    func deleteSchedule(_ name: String) async -> ScheduleOutcome {
-        update { state in
-            if let outcome = state.scheduleOutcome { return outcome }
-            return state.schedules.removeValue(forKey: name) == nil ? .refused(.unknownSchedule) : .deleted
         }
     }
     func declare(_ app: AppDraft, isTrial: Bool) async -> AppOutcome {

@@ -116,10 +116,9 @@ extension API {
                 .tooManyApps,
                 "there may be \(Limits.apps) apps, which take \(Limits.appsBytes) bytes together: delete one before you "
                     + "declare another; nothing was changed")
-        case .refused(let refusal): _ = try answer(SettingsOutcome.refused(refusal))
-        case .unavailable(let reason): _ = try answer(SettingsOutcome.unavailable(reason))
-        case .unconfirmed(let reason): _ = try answer(SettingsOutcome.unconfirmed(reason))
+        case .refused(let refusal): throw Problem.refused(refusal)
+        case .unavailable(let reason): throw Problem.unchanged(reason)
+        case .unconfirmed(let reason): throw Problem.perhapsChanged(reason)
         }
-        throw Problem(.internalError, "the app was neither taken nor refused")
     }
 }

@@ -141,7 +141,7 @@ extension API {
         else {
             throw Problem.endpointUnsigned
         }
-        let settings = try answer(await service.change(.type(name, fields)))
+        let settings = try await changeSettings(.type(name, fields))
         return json(TypeSettingsDocument(settings.type(name)))
     }
 

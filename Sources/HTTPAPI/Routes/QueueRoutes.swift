@@ -65,33 +65,7 @@ extension API {
             throw Problem.invalid("queue", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))")
         }
         let fields = try QueueChangeParser.parse(request.body)
-        let settings = try answer(await service.change(.queue(name, fields)))
+        let settings = try await changeSettings(.queue(name, fields))
         return json(QueueSettingsDocument(settings.queue(name)))
-    }
-
-    /// The settings as they are now.
-    func answer(_ outcome: SettingsOutcome) throws(Problem) -> ClusterSettings {
-        switch outcome {
-        case .done(let settings): return settings
-        case .refused(.tooManyQueues):
-            throw Problem(
-                .tooManyQueues,
-                "\(Limits.configuredQueues) queues have settings: take those of another one back, by null for each")
-        case .refused(.tooManySubscriptions):
-            throw Problem(
-                .tooManySubscriptions,
-                "there may be \(Limits.subscriptions) subscriptions, which take \(Limits.subscriptionBytes) bytes together: "
-                    + "end another one")
-        case .refused(.tooManyTypes):
-            throw Problem(
-                .tooManyTaskTypes,
-                "\(Limits.configuredTypes) types of tasks may have settings, which take \(Limits.typeSettingsBytes) bytes "
-                    + "together: take those of another one back, by null for each")
-        case .refused(.invalid), .refused(.tooManySchedules), .refused(.schedulesTooLarge), .refused(.unknownSchedule),
-            .refused(.tooManyApps):
-            throw Problem.invalid("", "the settings would break a rule; nothing was changed")
-        case .unavailable(let reason): throw Problem.unavailable("\(reason); nothing was changed")
-        case .unconfirmed(let reason): throw Problem.unavailable("\(reason); it may still be changed", retryAfter: 2)
-        }
     }
 }

@@ -84,10 +84,9 @@ extension API {
         case .callbackUnsigned: throw Problem.callbackUnsigned
         case .unknownTaskType(let nearest):
             throw Problem.unknownTaskType(draft.task.type, nearest: nearest, at: "/task/task_type")
-        case .deleted: throw Problem(.internalError, "the schedule was deleted, and not made")
         case .refused(let refusal): throw problem(of: refusal, request)
-        case .unavailable(let reason): throw Problem.unavailable("\(reason); nothing was changed")
-        case .unconfirmed(let reason): throw Problem.unavailable("\(reason); it may still be changed", retryAfter: 2)
+        case .unavailable(let reason): throw Problem.unchanged(reason)
+        case .unconfirmed(let reason): throw Problem.perhapsChanged(reason)
         }
     }
 
@@ -95,13 +94,10 @@ extension API {
     func deleteSchedule(_ request: APIRequest) async throws -> Response {
         _ = try request.query([])
         guard NodeName.isValid(request.parameter) else { throw unknownSchedule(request) }
-        switch await service.deleteSchedule(request.parameter) {
-        case .deleted, .made, .changed: return Response(status: .noContent)
+        switch await service.change(.deleteSchedule(request.parameter)) {
+        case .done: return Response(status: .noContent)
         case .refused(let refusal): throw problem(of: refusal, request)
-        case .callbackUnsigned: throw Problem.callbackUnsigned
-        case .unknownTimeZone(let reason), .unavailable(let reason):
-            throw Problem.unavailable("\(reason); nothing was changed")
-        case .unknownTaskType: throw Problem(.internalError, "a schedule is deleted whatever it submits")
+        case .unavailable(let reason): throw Problem.unchanged(reason)
         case .unconfirmed(let reason): throw Problem.unavailable("\(reason); it may still be deleted", retryAfter: 2)
         }
     }

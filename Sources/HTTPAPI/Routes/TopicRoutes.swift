@@ -150,13 +150,6 @@ extension API {
         }
     }
 
-    func currentSettings() throws(Problem) -> ClusterSettings {
-        guard let settings = service.settings else { throw notAMember }
-        return settings
-    }
-
-    private var notAMember: Problem { Problem.unavailable("\(service.nodeName) is a member of no cluster yet") }
-
     // MARK: Subscriptions
 
     /// `GET /api/subscriptions`
@@ -200,7 +193,7 @@ extension API {
         }
         guard task.callbackURL == nil || service.signsCallbacks else { throw Problem.callbackUnsigned }
         let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
-        _ = try answer(await service.change(.subscribe(subscription)))
+        _ = try await changeSettings(.subscribe(subscription))
         return json(
             SubscriptionDocument(subscription), status: isNew ? .created : .ok,
             headers: isNew ? [.location: "/api/subscriptions/\(name)"] : [:])
@@ -210,7 +203,7 @@ extension API {
     func unsubscribe(_ request: APIRequest) async throws -> Response {
         _ = try request.query([])
         _ = try find(request.parameter)
-        _ = try answer(await service.change(.unsubscribe(request.parameter)))
+        _ = try await changeSettings(.unsubscribe(request.parameter))
         return Response(status: .noContent)
     }
 }

@@ -45,15 +45,6 @@ extension NodeService {
         return schedule
     }
 
-    func deleteSchedule(_ name: String) async -> ScheduleOutcome {
-        switch await change(.deleteSchedule(name)) {
-        case .done: .deleted
-        case .refused(let refusal): .refused(refusal)
-        case .unavailable(let reason): .unavailable(reason)
-        case .unconfirmed(let reason): .unconfirmed(reason)
-        }
-    }
-
     func schedules(_ name: String?) async -> [ScheduleReport] {
         guard let view = await actors.views.view else { return [] }
         let wanted = view.settings.schedules.filter { name == nil || $0.name == name }

@@ -163,7 +163,7 @@ import Testing
         }
         #expect(reason.contains("Mars/Olympus"))
         #expect(Self.ask(colony, at: 1) { await $0.setSchedule(type) } == .unknownTaskType(nearest: "simulated"))
-        #expect(Self.ask(colony, at: 2) { await $0.deleteSchedule("s") } == .refused(.unknownSchedule))
+        #expect(Self.ask(colony, at: 2) { await $0.change(.deleteSchedule("s")) } == .refused(.unknownSchedule))
         #expect(Self.ask(colony, at: 2) { await $0.schedules(nil) } == [])
     }
 }

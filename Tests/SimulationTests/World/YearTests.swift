@@ -77,7 +77,7 @@ import Testing
                 let draft = ScheduleDraft(
                     name: "report-\(day / 7)", timing: .interval(UInt64(YearTests.month.milliseconds)), task: spec(day))
                 node.call({ await $0.setSchedule(draft) }) { _ in }
-                node.call({ await $0.deleteSchedule("report-\(day / 7 - 1)") }) { _ in }
+                node.call({ await $0.change(.deleteSchedule("report-\(day / 7 - 1)")) }) { _ in }
             }
             // Every three weeks a machine is replaced by one with another name.
             if day % 21 == 20, let oldest = running.first {

@@ -25,9 +25,7 @@ extension Clients {
                     world.now,
                     "node \(operation.node) sets \(name): version \(report.version), \(draft.timing), \(draft.overlap), "
                         + "\(draft.catchUp)\(draft.isPaused ? ", paused" : "")")
-            case .deleted, .unknownTimeZone, .unknownTaskType, .callbackUnsigned, .refused, .unavailable, .unconfirmed,
-                nil:
-                break
+            case .unknownTimeZone, .unknownTaskType, .callbackUnsigned, .refused, .unavailable, .unconfirmed, nil: break
             }
         }
         guard draw.chance(40) else { return }
@@ -57,15 +55,13 @@ extension Clients {
         }
         guard isReachable(node) else { return again() }
         call("the end of a schedule", at: node) {
-            await $0.deleteSchedule(name)
+            await $0.change(.deleteSchedule(name))
         } _: { [self] outcome in
             switch outcome {
-            case .deleted: chronicle.note(world.now, "node \(node) deletes \(name)")
+            case .done: chronicle.note(world.now, "node \(node) deletes \(name)")
             // Of the view that this node has: perhaps not the newest one.
             case .refused(.unknownSchedule) where stage.view?.settings.schedule(name) == nil: break
-            case .refused, .made, .changed, .unknownTimeZone, .unknownTaskType, .callbackUnsigned, .unavailable,
-                .unconfirmed, nil:
-                again()
+            case .refused, .unavailable, .unconfirmed, nil: again()
             }
         }
     }
