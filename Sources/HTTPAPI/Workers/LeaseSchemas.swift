@@ -6,6 +6,13 @@ import ApusViews
 
 /// What workers send and get.
 extension Schemas {
+    static let ofLeases: [String: JSONValue] = [
+        "LeaseRequest": leaseRequest, "Leases": leases, "LeaseOutcomes": leaseOutcomes, "LeaseVerdict": leaseVerdict,
+        "LeaseVerdicts": object(["outcomes": array(reference("LeaseVerdict"))]), "LeaseResult": leaseResult,
+        "LeaseError": leaseError, "LeaseExtension": leaseExtension, "ExtendedLease": extendedLease,
+        "LeaseProgress": leaseProgress, "NotedProgress": notedProgress,
+    ]
+
     private static let lease = described(string, "As it was given; it means nothing to a worker.")
     private static let silence: JSONValue = [
         "type": ["number", "null"], "minimum": .integer(Int64(Limits.leaseSecondsRange.lowerBound)),
@@ -83,61 +90,6 @@ extension Schemas {
     ]
 
     static let notedProgress = object(["lease": lease])
-
-    static let taskTypes = object([
-        "task_types": array(
-            object([
-                "name": string, "nodes": described(array(string), "Nodes that run it themselves."),
-                "workers_since": described(nullable(time), "When a worker has served it, to the hour; null: none has."),
-                "declared_at": described(
-                    nullable(time), "When a client said that it is declared in code, if no worker has served it since."),
-                "settings": reference("TaskTypeSettings"),
-                "breakers": described(
-                    array(object(["node": string, "state": words(["open", "half_open"]), "until": nullable(time)])),
-                    "Of owners whose circuit breaker for it is not closed."),
-                "running": described(count, "Attempts that run now, at nodes and workers."),
-                "recent": described(nullable(recentOfType), "Of the last minute; null: none was in use."),
-            ]))
-    ])
-
-    private static let recentOfType = object([
-        "seconds": described(number, "How long was measured."),
-        "completion_rate": described(number, "Attempts a second."), "failure_rate": number,
-        "wait": described(times, "Seconds until the first start."),
-        "run": described(times, "Seconds of attempts that completed or failed."),
-    ])
-
-    private static let endpoint = "Nodes post its tasks to this URL, as any worker would run them."
-    private static let concurrency = "Of the tasks that one node owns, so many run at the same time."
-
-    static let taskTypeChange: JSONValue = [
-        "type": "object", "additionalProperties": false, "minProperties": 1,
-        "description": "What is not named stays as it is; null takes a setting back.",
-        "properties": [
-            "endpoint": described(callbackURL, endpoint),
-            "concurrency_per_node": [
-                "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(UInt32.max)),
-                "description": .string(concurrency),
-            ],
-            "breaker": [
-                "type": ["object", "null"], "additionalProperties": false,
-                "description":
-                    "After so many failed attempts in a row of the tasks that one node owns, none begins for so many seconds.",
-                "properties": [
-                    "failures": [
-                        "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.breakerFailures)),
-                    ],
-                    "rest": seconds("How long.", upTo: Int(Limits.breakerRest / 1000)),
-                ],
-            ],
-        ],
-    ]
-
-    static let taskTypeSettings = object([
-        "endpoint": described(nullable(string), endpoint),
-        "concurrency_per_node": described(nullable(count), concurrency),
-        "breaker": nullable(object(["failures": count, "rest": described(number, "Seconds.")])),
-    ])
 
     static let extendedLease = object(["lease": lease, "lease_seconds": number])
 

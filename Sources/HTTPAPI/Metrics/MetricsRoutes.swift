@@ -45,6 +45,8 @@ extension API {
 }
 
 extension Schemas {
+    static let ofMetrics: [String: JSONValue] = ["Scaling": scaling]
+
     static let scaling = object([
         "slots": described(count, "Of the nodes that answer."), "slots_wanted": count, "nodes": count,
         "nodes_wanted": described(count, "With as many slots each as now; at least 3, since each keeps tasks, too."),

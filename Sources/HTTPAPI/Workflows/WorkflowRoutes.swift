@@ -5,6 +5,73 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
+extension Route {
+    static let workflows: [Route] = [
+        Route(
+            method: .post, path: "/api/workflows",
+            operation: Operation(
+                id: "submitWorkflow", summary: "Submits tasks that depend on each other: all are accepted, or none.",
+                parameters: [.idempotencyKey, .traceParent, .declared], body: "Workflow",
+                answers: [
+                    .init(
+                        status: 202, description: "Accepted; Location tells where it is.", schema: "AcceptedWorkflow"),
+                    .init(
+                        status: 200,
+                        description:
+                            "It was accepted before, for the same bytes under the same idempotency key "
+                            + "(Idempotent-Replayed: true).", schema: "WorkflowState"),
+                ],
+                problems: [
+                    .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
+                    .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .resultExpired, .tooManyTaskTypes,
+                ]),
+            handler: { try await $0.submitWorkflow($1) }),
+        Route(
+            method: .get, path: "/api/workflows",
+            operation: Operation(
+                id: "listWorkflows", summary: "Workflows of the whole cluster, newest first.",
+                parameters: Operation.Parameter.page(of: "Workflows"),
+                answers: [.init(status: 200, description: "A page.", schema: "WorkflowList")],
+                problems: [.invalidInput]),
+            handler: { try await $0.workflows($1) }),
+        Route(
+            method: .get, path: "/api/workflows/{id}",
+            operation: Operation(
+                id: "getWorkflow", summary: "The graph of a workflow, with the state of every task.",
+                parameters: [.workflow],
+                answers: [.init(status: 200, description: "The workflow.", schema: "WorkflowState")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.workflow($1) }),
+        Route(
+            method: .post, path: "/api/workflows/{id}/tasks",
+            operation: Operation(
+                id: "extendWorkflow",
+                summary:
+                    "Adds tasks to a workflow that is not over: all of them, or none. Refs that it has are not added again.",
+                parameters: [.workflow, .traceParent, .declared], body: "MoreTasks",
+                answers: [.init(status: 202, description: "All its tasks, by ref.", schema: "ExtendedWorkflow")],
+                problems: [
+                    .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound,
+                    .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes,
+                ]),
+            handler: { try await $0.extendWorkflow($1) }),
+        Route(
+            method: .delete, path: "/api/workflows/{id}",
+            operation: Operation(
+                id: "cancelWorkflow",
+                summary: "Cancels what has not begun. What runs goes on; what has completed is compensated.",
+                parameters: [.workflow],
+                answers: [.init(status: 202, description: "It was asked to end.", schema: "WorkflowState")],
+                problems: [.notFound, .alreadyFinished, .invalidInput, .unavailable]),
+            handler: { try await $0.cancelWorkflow($1) }),
+    ]
+}
+
+extension Operation.Parameter {
+    static let workflow = Self(
+        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The id of a workflow.")
+}
+
 extension API {
     /// `POST /api/workflows`
     func submitWorkflow(_ request: APIRequest) async throws -> Response {

@@ -6,39 +6,6 @@ import ApusWebServer
 import HTTPTypes
 
 extension Route {
-    static let taskTypes: [Route] = [
-        Route(
-            method: .patch, path: "/api/task-types/{type}",
-            operation: Operation(
-                id: "changeTaskType",
-                summary:
-                    "Changes settings of a type of tasks for the whole cluster; null takes one back. What is not named stays.",
-                parameters: [.taskType], body: "TaskTypeChange",
-                answers: [.init(status: 200, description: "Done, as with queues.", schema: "TaskTypeSettings")],
-                problems: [
-                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyTaskTypes,
-                    .unavailable,
-                ]),
-            handler: { try await $0.changeTaskType($1) }),
-        Route(
-            method: .get, path: "/api/task-types",
-            operation: Operation(
-                id: "listTaskTypes", summary: "The types of tasks that can be submitted, and who serves them.",
-                answers: [.init(status: 200, description: "Ascending by name.", schema: "TaskTypes")]),
-            handler: { try await $0.taskTypes($1) }),
-        Route(
-            method: .delete, path: "/api/task-types/{type}",
-            operation: Operation(
-                id: "forgetTaskType",
-                summary: "Forgets a type that workers have served: its tasks are refused until one serves it again.",
-                parameters: [.taskType],
-                answers: [
-                    .init(status: 204, description: "It is forgotten. Tasks of it that wait are kept.", schema: nil)
-                ],
-                problems: [.notFound]),
-            handler: { try await $0.forgetTaskType($1) }),
-    ]
-
     static let leases: [Route] = [
         Route(
             method: .post, path: "/api/leases",
@@ -120,40 +87,23 @@ extension Route {
     }
 }
 
+extension Operation.Parameter {
+    fileprivate static let worker = Self(
+        name: "Apus-Worker", place: "header",
+        schema: [
+            "type": "string",
+            "examples": [
+                "host=\"web-3\", pid=77, slots=8, stuck=0, app=\"shop 41\", library=\"python 1.2\""
+            ],
+        ],
+        description:
+            "What the worker says of itself, for people: a dictionary of RFC 9651. Members that are not known are ignored."
+    )
+    fileprivate static let lease = Self(
+        name: "lease", place: "path", schema: ["type": "string"], description: "A lease, as the worker was given it.")
+}
+
 extension API {
-    /// `GET /api/task-types`
-    func taskTypes(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        let reports = await service.taskTypeReports()
-        return json(TaskTypesDocument(reports), reserving: 128 * (reports.count + 1))
-    }
-
-    /// `PATCH /api/task-types/{type}`
-    func changeTaskType(_ request: APIRequest) async throws -> Response {
-        let name = request.parameter
-        _ = try request.query([])
-        _ = try BodyFormat.of(request.headers, allowsLines: false)
-        guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypes) else {
-            throw Problem.invalid("type", "must be 1...\(Limits.nameBytes) bytes, and no type of the cluster's own")
-        }
-        let fields = try TypeChangeParser.parse(request.body)
-        guard service.signsCallbacks || !fields.contains(where: { if case .endpoint(_?) = $0 { true } else { false } })
-        else {
-            throw Problem.endpointUnsigned
-        }
-        let settings = try await changeSettings(.type(name, fields))
-        return json(TypeSettingsDocument(settings.type(name)))
-    }
-
-    /// `DELETE /api/task-types/{type}`
-    func forgetTaskType(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
-        guard await service.forgetTaskType(request.parameter) else {
-            throw Problem(.notFound, "no worker has served the type \(quoted(request.parameter))")
-        }
-        return Response(status: .noContent)
-    }
-
     /// `POST /api/leases`
     func lease(_ request: APIRequest) async throws -> Response {
         _ = try request.query([])

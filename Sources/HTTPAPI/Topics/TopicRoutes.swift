@@ -217,6 +217,12 @@ extension Operation.Parameter {
 }
 
 extension Schemas {
+    static let ofTopics: [String: JSONValue] = [
+        "NewSubscription": newSubscription, "Subscription": subscription,
+        "Subscriptions": object(["subscriptions": array(reference("Subscription"))]), "Message": message,
+        "Published": published,
+    ]
+
     static let newSubscription: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["topic", "task"],
         "properties": [

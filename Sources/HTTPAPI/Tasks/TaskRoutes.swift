@@ -5,6 +5,116 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
+extension Route {
+    static let tasks: [Route] = [
+        Route(
+            method: .post, path: "/api/tasks", aliases: ["/tasks"],
+            operation: Operation(
+                id: "submitTask", summary: "Submits a task. It is durable when the answer is sent.",
+                parameters: [.wait, .prefer, .idempotencyKey, .traceParent, .declared], body: "Submission",
+                answers: [
+                    .init(status: 202, description: "Accepted; Location tells where it is.", schema: "Accepted"),
+                    .init(
+                        status: 200,
+                        description:
+                            "It ended while the client waited; or it was accepted before, for the same request "
+                            + "under the same idempotency key (Idempotent-Replayed: true).", schema: "Submitted"),
+                ],
+                problems: [
+                    .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
+                    .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .tooManyTaskTypes,
+                ]),
+            handler: { try await $0.submit($1) }),
+        Route(
+            method: .get, path: "/api/tasks", aliases: ["/tasks"],
+            operation: Operation(
+                id: "listTasks", summary: "Tasks of the whole cluster, newest first, without payload and result.",
+                parameters: taskFilters(among: TaskStatus.allCases) + Operation.Parameter.page(of: "Tasks"),
+                answers: [.init(status: 200, description: "A page.", schema: "TaskList")], problems: [.invalidInput]),
+            handler: { try await $0.list($1) }),
+        Route(
+            method: .delete, path: "/api/tasks", aliases: ["/tasks"],
+            operation: Operation(
+                id: "cancelTasks",
+                summary:
+                    "Cancels all open tasks that fit, the newest first, and asks those that run to stop; or says how many there are.",
+                parameters: taskFilters(among: TaskStatus.allCases.filter { !$0.isFinal }) + [
+                    .query(
+                        "all", ["type": "boolean", "const": true], "All open tasks: instead of any filter."),
+                    .query("dry_run", ["type": "boolean", "const": true], "Only counts them."),
+                    .query(
+                        "cursor", ["type": "string", "format": "uuid"],
+                        "next_cursor of the answer before: goes on where that ended."),
+                ],
+                answers: [.init(status: 200, description: "How many there were.", schema: "Cancelled")],
+                problems: [.invalidInput]),
+            handler: { try await $0.cancelAll($1) }),
+        Route(
+            method: .post, path: "/api/tasks/batch", aliases: ["/tasks/batch"],
+            operation: Operation(
+                id: "submitBatch",
+                summary: "Submits up to \(Limits.batchTasks) tasks, each accepted or refused on its own.",
+                parameters: [.traceParent, .declared], body: "Batch", takesLines: true,
+                answers: [
+                    .init(status: 202, description: "All were accepted.", schema: "BatchResult"),
+                    .init(status: 207, description: "Some were refused.", schema: "BatchResult"),
+                ],
+                problems: [
+                    .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
+                    .tooManyTaskTypes,
+                ]),
+            handler: { try await $0.submitBatch($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"],
+            operation: Operation(
+                id: "getTask", summary: "One task, from whichever node has it.",
+                parameters: [.id, .wait, .at, .prefer],
+                answers: [.init(status: 200, description: "The task.", schema: "Task")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.get($1) }),
+        Route(
+            method: .delete, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"],
+            operation: Operation(
+                id: "cancelTask", summary: "Cancels a task that waits, and asks one that runs to stop.",
+                parameters: [.id],
+                answers: [
+                    .init(status: 200, description: "It will not run.", schema: "Task"),
+                    .init(status: 202, description: "It runs; its executor was asked to stop it.", schema: "Task"),
+                ],
+                problems: [.notFound, .alreadyFinished, .unavailable]),
+            handler: { try await $0.cancel($1) }),
+    ]
+
+    private static func taskFilters(among statuses: [TaskStatus]) -> [Operation.Parameter] {
+        [
+            .query(
+                "status", ["type": "array", "items": Schemas.words(statuses.map(\.name)), "minItems": 1],
+                "Only tasks in one of these, separated by commas."),
+            .query("queue", ["type": "string"], "Only tasks of this queue."),
+            .query("task_type", ["type": "string"], "Only tasks of this type."),
+            .query("schedule", ["type": "string"], "Only tasks of this schedule."),
+            .metadata,
+            .query("created_after", Schemas.time, "Only tasks that were submitted then or later."),
+            .query("created_before", Schemas.time, "Only tasks that were submitted earlier."),
+        ]
+    }
+}
+
+extension Operation.Parameter {
+    fileprivate static let wait = Self(
+        name: "wait", place: "query", schema: ["type": "number", "minimum": 0, "maximum": 60],
+        description: "Seconds to wait for the end of the task.")
+    fileprivate static let at = Self(
+        name: "at", place: "query", schema: ["type": "string", "format": "date-time"],
+        description: "The state at this time, rebuilt from the history; node is null. Not together with wait.")
+    fileprivate static let prefer = Self(
+        name: "Prefer", place: "header", schema: ["type": "string", "examples": ["wait=20"]],
+        description: "wait=SECONDS of RFC 7240, at most 60; the answer's Preference-Applied tells what was applied.")
+    fileprivate static let metadata = Self(
+        name: "metadata.KEY", place: "query", schema: ["type": "string"],
+        description: "Only tasks with this value under KEY in their metadata. Several keys have to fit all.")
+}
+
 extension API {
     /// `POST /api/tasks`
     func submit(_ request: APIRequest) async throws -> Response {

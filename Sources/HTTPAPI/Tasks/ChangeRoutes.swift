@@ -5,6 +5,45 @@ import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 
+extension Route {
+    static let changes: [Route] = [
+        Route(
+            method: .patch, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"],
+            operation: Operation(
+                id: "changeTask", summary: "Changes the priority, or the time, of a task that waits.",
+                parameters: [.id], body: "Change",
+                answers: [.init(status: 200, description: "The task as it is now.", schema: "Task")],
+                problems: [
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
+                    .alreadyFinished, .unavailable, .unconfirmed,
+                ]),
+            handler: { try await $0.change($1) }),
+        Route(
+            method: .post, path: "/api/tasks/{id}/retry", aliases: ["/tasks/{id}/retry"],
+            operation: Operation(
+                id: "retryTask",
+                summary: "Begins a new run of a task that has failed, was cancelled, or has expired.",
+                parameters: [.id],
+                answers: [.init(status: 200, description: "The task: pending, in its new run.", schema: "Task")],
+                problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
+            handler: { try await $0.retry($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}/events", aliases: ["/tasks/{id}/events"],
+            operation: Operation(
+                id: "getTaskEvents", summary: "What has happened to a task: every transition, with its time and node.",
+                parameters: [.id], answers: [.init(status: 200, description: "In order.", schema: "Events")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.events($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}/why", aliases: ["/tasks/{id}/why"],
+            operation: Operation(
+                id: "explainTask", summary: "Why a task does not run.", parameters: [.id],
+                answers: [.init(status: 200, description: "The reason.", schema: "Why")],
+                problems: [.notFound, .invalidInput]),
+            handler: { try await $0.why($1) }),
+    ]
+}
+
 extension API {
     /// `PATCH /api/tasks/{id}`: `priority` and `run_at` of a task that waits.
     func change(_ request: APIRequest) async throws -> Response {

@@ -1,0 +1,43 @@
+import ApusAPIModel
+import HTTPTypes
+
+extension Route {
+    /// All there is.
+    static let all: [Route] =
+        tasks + changes + letters + workflows + queues + topics + schedules + apps + leases + taskTypes + cluster
+        + watching + node + nodes + documentation + metrics
+
+    private static let documentation: [Route] = [
+        Route(
+            method: .get, path: "/openapi.json",
+            operation: Operation(
+                id: "openAPI", summary: "This document.",
+                answers: [.init(status: 200, description: "OpenAPI 3.1.", schema: "OpenAPI")]),
+            handler: { api, _ in api.openAPI() }),
+        Route(
+            method: .get, path: "/docs",
+            operation: Operation(
+                id: "docs", summary: "This document as a page.",
+                answers: [.init(status: 200, description: "A page.", schema: nil, mediaType: "text/html")]),
+            handler: { api, _ in api.page(Documentation.docs) }),
+        Route(
+            method: .get, path: "/",
+            operation: Operation(
+                id: "index", summary: "The dashboard.",
+                answers: [.init(status: 200, description: "A page.", schema: nil, mediaType: "text/html")]),
+            handler: { try await $0.dashboard($1) }),
+        Route(
+            method: .get, path: "/assets/{file}",
+            operation: Operation(
+                id: "asset", summary: "A file of the dashboard.",
+                parameters: [.file],
+                answers: [.init(status: 200, description: "The file.", schema: nil, mediaType: "text/javascript")],
+                problems: [.notFound]),
+            handler: { try await $0.asset($1) }),
+    ]
+}
+
+extension Operation.Parameter {
+    fileprivate static let file = Self(
+        name: "file", place: "path", schema: ["type": "string"], description: "The name of a file.")
+}
