@@ -131,31 +131,24 @@ extension API {
     /// The message that was published by the same request before.
     private func published(_ id: TaskID, on topic: String) async throws -> Response {
         let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
-        switch await service.workflow(id) {
-        case .found(let workflow):
+        do {
+            let workflow = try await service.workflow(id)
             return json(PublishedDocument(topic: topic, WorkflowDocument(workflow)), headers: headers)
-        case .archived(let bytes):
+        } catch .archived(let bytes) {
             // Dropped: the client is told that it is damaged.
             guard let document = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(bytes)) else {
                 throw Problem(.internalError, "the registry's document of the message \(id) is damaged", id: id)
             }
             return json(PublishedDocument(topic: topic, document), headers: headers)
-        case .expired:
+        } catch .expired {
             throw Problem(
                 .resultExpired, "this was published before as \(id), whose result_ttl is over", id: id)
-        case .unknown, .unavailable:
+        } catch {
             throw Problem(
                 .unavailable, "this was published before as \(id), of which nothing can be told now", id: id,
                 headers: [.location: "/api/workflows/\(id)", .retryAfter: "1"])
         }
     }
-
-    func currentSettings() throws(Problem) -> ClusterSettings {
-        guard let settings = service.settings else { throw notAMember }
-        return settings
-    }
-
-    private var notAMember: Problem { Problem.unavailable("\(service.nodeName) is a member of no cluster yet") }
 
     // MARK: Subscriptions
 
@@ -200,7 +193,7 @@ extension API {
         }
         guard task.callbackURL == nil || service.signsCallbacks else { throw Problem.callbackUnsigned }
         let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
-        _ = try answer(await service.change(.subscribe(subscription)))
+        _ = try await changeSettings(.subscribe(subscription))
         return json(
             SubscriptionDocument(subscription), status: isNew ? .created : .ok,
             headers: isNew ? [.location: "/api/subscriptions/\(name)"] : [:])
@@ -210,7 +203,7 @@ extension API {
     func unsubscribe(_ request: APIRequest) async throws -> Response {
         _ = try request.query([])
         _ = try find(request.parameter)
-        _ = try answer(await service.change(.unsubscribe(request.parameter)))
+        _ = try await changeSettings(.unsubscribe(request.parameter))
         return Response(status: .noContent)
     }
 }
@@ -224,6 +217,12 @@ extension Operation.Parameter {
 }
 
 extension Schemas {
+    static let ofTopics: [String: JSONValue] = [
+        "NewSubscription": newSubscription, "Subscription": subscription,
+        "Subscriptions": object(["subscriptions": array(reference("Subscription"))]), "Message": message,
+        "Published": published,
+    ]
+
     static let newSubscription: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["topic", "task"],
         "properties": [

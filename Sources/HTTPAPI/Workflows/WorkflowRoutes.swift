@@ -1,0 +1,214 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import HTTPTypes
+
+extension Route {
+    static let workflows: [Route] = [
+        Route(
+            method: .post, path: "/api/workflows",
+            operation: Operation(
+                id: "submitWorkflow", summary: "Submits tasks that depend on each other: all are accepted, or none.",
+                parameters: [.idempotencyKey, .traceParent, .declared], body: "Workflow",
+                answers: [
+                    .init(
+                        status: 202, description: "Accepted; Location tells where it is.", schema: "AcceptedWorkflow"),
+                    .init(
+                        status: 200,
+                        description:
+                            "It was accepted before, for the same bytes under the same idempotency key "
+                            + "(Idempotent-Replayed: true).", schema: "WorkflowState"),
+                ],
+                problems: [
+                    .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
+                    .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .resultExpired, .tooManyTaskTypes,
+                ]),
+            handler: { try await $0.submitWorkflow($1) }),
+        Route(
+            method: .get, path: "/api/workflows",
+            operation: Operation(
+                id: "listWorkflows", summary: "Workflows of the whole cluster, newest first.",
+                parameters: Operation.Parameter.page(of: "Workflows"),
+                answers: [.init(status: 200, description: "A page.", schema: "WorkflowList")],
+                problems: [.invalidInput]),
+            handler: { try await $0.workflows($1) }),
+        Route(
+            method: .get, path: "/api/workflows/{id}",
+            operation: Operation(
+                id: "getWorkflow", summary: "The graph of a workflow, with the state of every task.",
+                parameters: [.workflow],
+                answers: [.init(status: 200, description: "The workflow.", schema: "WorkflowState")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.workflow($1) }),
+        Route(
+            method: .post, path: "/api/workflows/{id}/tasks",
+            operation: Operation(
+                id: "extendWorkflow",
+                summary:
+                    "Adds tasks to a workflow that is not over: all of them, or none. Refs that it has are not added again.",
+                parameters: [.workflow, .traceParent, .declared], body: "MoreTasks",
+                answers: [.init(status: 202, description: "All its tasks, by ref.", schema: "ExtendedWorkflow")],
+                problems: [
+                    .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound,
+                    .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes,
+                ]),
+            handler: { try await $0.extendWorkflow($1) }),
+        Route(
+            method: .delete, path: "/api/workflows/{id}",
+            operation: Operation(
+                id: "cancelWorkflow",
+                summary: "Cancels what has not begun. What runs goes on; what has completed is compensated.",
+                parameters: [.workflow],
+                answers: [.init(status: 202, description: "It was asked to end.", schema: "WorkflowState")],
+                problems: [.notFound, .alreadyFinished, .invalidInput, .unavailable]),
+            handler: { try await $0.cancelWorkflow($1) }),
+    ]
+}
+
+extension Operation.Parameter {
+    static let workflow = Self(
+        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The id of a workflow.")
+}
+
+extension API {
+    /// `POST /api/workflows`
+    func submitWorkflow(_ request: APIRequest) async throws -> Response {
+        _ = try request.query([])
+        let key = try idempotencyKey(request)
+        _ = try BodyFormat.of(request.headers, allowsLines: false)
+        var draft = try WorkflowParser.parse(request.body, now: clock(), key: key, settings: service.settings)
+        TraceParent(of: request.headers)?.mark(&draft)
+        try await declareTypes(of: request)
+        switch await service.submit(draft) {
+        case .accepted(let accepted):
+            guard let document = AcceptedWorkflowDocument(accepted, of: draft) else {
+                throw Problem(.internalError, "some tasks of the workflow got no answer")
+            }
+            return json(
+                document, status: .accepted, headers: [.location: "/api/workflows/\(document.id)"],
+                reserving: 256 + 128 * draft.steps.count)
+        case .repeated(let id): return try await repeated(id)
+        case .refused(.unknownParents(let positions), let step):
+            let shift = step.map { draft.steps[$0].parents.count } ?? 0
+            throw Problem(
+                .invalidInput, "a task depends on tasks that do not exist; nothing was accepted",
+                errors: positions.map { position in
+                    ProblemDocument.Item(
+                        pointer: "/tasks/\(step ?? 0)/depends_on/\(position + shift)",
+                        detail: "neither a task of this workflow nor one that exists")
+                })
+        case .refused(.unconfirmed(let id), _):
+            throw Problem(
+                .unconfirmed,
+                "the node that decides did not answer in time; ask for /api/workflows/\(id) before trying again",
+                id: id,
+                headers: [.location: "/api/workflows/\(id)"])
+        case .refused(let refusal, _): throw problem(of: refusal, taskType: "")
+        case .unknownTaskTypes(let types, let nearest):
+            throw unknownTypes(types, nearest)
+        }
+    }
+
+    /// The workflow that was accepted for the same request before.
+    private func repeated(_ id: TaskID) async throws -> Response {
+        let headers: HTTPFields = [.location: "/api/workflows/\(id)", .idempotentReplayed: "true"]
+        do {
+            let workflow = try await service.workflow(id)
+            return json(WorkflowDocument(workflow), headers: headers, reserving: 512 + 512 * workflow.tasks.count)
+        } catch .archived(let document) {
+            return try archived(document, id, headers)
+        } catch .expired {
+            throw Problem(
+                .resultExpired, "this request was accepted before as workflow \(id), whose result_ttl is over", id: id)
+        } catch {
+            throw Problem(
+                .unavailable,
+                "this request was accepted before as workflow \(id), of which nothing can be told now", id: id,
+                headers: [.location: "/api/workflows/\(id)", .retryAfter: "1"])
+        }
+    }
+
+    /// `POST /api/workflows/{id}/tasks`: tasks that it has already, by their refs, are answered and not added again.
+    func extendWorkflow(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        _ = try BodyFormat.of(request.headers, allowsLines: false)
+        let gone = Problem(.alreadyFinished, "workflow \(id) has ended: it takes no more tasks", id: id)
+        let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.workflow(id).refs }
+        var draft = try WorkflowParser.parse(request.body, now: clock(), settings: service.settings, known: known)
+        TraceParent(of: request.headers)?.mark(&draft)
+        try await declareTypes(of: request)
+        var all = known
+        // Also if none is new: what is there may not be committed, and is once this is answered.
+        switch try await ask(aboutWorkflow: id, gone: gone, { try await service.extend(id, with: draft) }) {
+        case .accepted(let ids): for (step, task) in zip(draft.steps, ids) { all[step.ref] = task }
+        case .refused(.unknownParents, _):
+            throw Problem.invalid("/tasks", "a task depends on tasks that do not exist; nothing was added")
+        case .refused(let refusal, _): throw problem(of: refusal, taskType: "")
+        case .unknownTaskTypes(let types, let nearest): throw unknownTypes(types, nearest)
+        case .over:
+            throw Problem(
+                .wrongState, "workflow \(id) is about to end, or has ended: it takes no more tasks", id: id)
+        case .taken:
+            throw Problem(.wrongState, "another task was given one of these refs just now: try again", id: id)
+        }
+        return json(ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reserving: 128 * (all.count + 1))
+    }
+
+    private func unknownTypes(_ types: [String], _ nearest: String?) -> Problem {
+        Problem(
+            .unknownTaskType,
+            Problem.unknownTypes(types, nearest: nearest),
+            errors: [ProblemDocument.Item(pointer: "/tasks", detail: "unknown task types")])
+    }
+
+    /// `GET /api/workflows/{id}`
+    func workflow(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        let gone = Problem(.resultExpired, "workflow \(id) ended, and its result_ttl is over", id: id)
+        return try await ask(aboutWorkflow: id, gone: gone) {
+            do {
+                let workflow = try await service.workflow(id)
+                return json(WorkflowDocument(workflow), reserving: 512 + 512 * workflow.tasks.count)
+            } catch Untold.archived(let document) {
+                return try archived(document, id, [:])
+            }
+        }
+    }
+
+    /// `GET /api/workflows`
+    func workflows(_ request: APIRequest) async throws -> Response {
+        var query = TaskQuery()
+        query.isOfWorkflows = true
+        try readPage(try request.query(["limit", "cursor"]), into: &query)
+        let page = await service.tasks(query)
+        return json(WorkflowListDocument(page), reserving: 256 + 256 * page.tasks.count)
+    }
+
+    /// `DELETE /api/workflows/{id}`
+    func cancelWorkflow(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        let ended = Problem(.alreadyFinished, "workflow \(id) has ended: nothing is left to cancel", id: id)
+        try await ask(aboutWorkflow: id, gone: ended) {
+            // A task that is no workflow must not be cancelled here.
+            _ = try await service.workflow(id)
+            if case .finished = try await service.cancel(id) { throw ended }
+        }
+        // Dropped: that it is cancelled matters more to the client than why the rest cannot be told.
+        guard let workflow = try? await service.workflow(id) else {
+            throw Problem.unavailable("workflow \(id) is cancelled; what is left of it cannot be told now")
+        }
+        return json(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
+    }
+
+    private func ask<Value>(
+        aboutWorkflow id: TaskID, gone: Problem, _ question: () async throws -> Value
+    ) async throws -> Value {
+        let unknown = Problem(.notFound, "there is no workflow \(id)", id: id)
+        return try await ask(about: id, unknown: unknown, gone: gone, question)
+    }
+}
