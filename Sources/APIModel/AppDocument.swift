@@ -1,3 +1,4 @@
+public import ApusPrimitives
 public import ApusService
 public import ApusViews
 

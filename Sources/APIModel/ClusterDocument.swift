@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/cluster`: the cluster as one node sees it, with what the others say of themselves.

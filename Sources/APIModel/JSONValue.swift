@@ -1,3 +1,5 @@
+public import ApusPrimitives
+
 /// Any JSON value, read by `Decodable`: for tools that show it. Numbers lose their spelling and objects their order, which
 /// is why the server keeps payloads as `RawJSON`.
 public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/cluster/recovery` and `POST /api/cluster/recover`: what is missing of the cluster.

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/scaling`: what the tasks of the last minute want.

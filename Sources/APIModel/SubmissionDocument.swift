@@ -1,3 +1,4 @@
+public import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 
 /// What clients read of `GET /api/task-types`: the figures of each type.
 public struct TypeFiguresDocument: Hashable, Sendable, Decodable {

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusPrimitives
 import HTTPTypes
 
 /// The page `/docs`, which shows the routes, schemas and problems, and needs no scripts.

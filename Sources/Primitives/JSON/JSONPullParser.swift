@@ -1,10 +1,8 @@
-import ApusPrimitives
-
 /// Bytes that are not JSON.
-struct JSONError: Error, Hashable {
+public struct JSONError: Error, Hashable {
     /// From the start of the parser's bytes.
-    var offset: Int
-    var reason: String
+    public var offset: Int
+    public var reason: String
 }
 
 /// Reads JSON (RFC 8259) from bytes value by value, without a tree: what a caller skips is validated and handed back as a
@@ -14,8 +12,8 @@ struct JSONError: Error, Hashable {
 /// before the end, UTF-8 only, and at most `maximumDepth` nested arrays and objects. Numbers are checked by grammar, not by
 /// magnitude. A byte-order mark, which some programs write before the document, is passed over. A duplicate key is the
 /// caller's to refuse: in objects that it only skips both are kept.
-struct JSONPullParser {
-    enum Kind {
+public struct JSONPullParser: Sendable {
+    public enum Kind: Sendable {
         case object
         case array
         case string
@@ -24,7 +22,7 @@ struct JSONPullParser {
         case null
 
         /// With its article, for messages.
-        var name: String {
+        public var name: String {
             switch self {
             case .object: "an object"
             case .array: "an array"
@@ -36,14 +34,14 @@ struct JSONPullParser {
         }
     }
 
-    let bytes: [UInt8]
-    private(set) var position: Int
+    public let bytes: [UInt8]
+    public private(set) var position: Int
     private let end: Int
     private let maximumDepth: Int
     private var depth = 0
 
     /// - Parameter range: what to read of `bytes`; all of them if nil. Offsets always count from the start of `bytes`.
-    init(_ bytes: [UInt8], in range: Range<Int>? = nil, maximumDepth: Int = Limits.jsonDepth) {
+    public init(_ bytes: [UInt8], in range: Range<Int>? = nil, maximumDepth: Int = Limits.jsonDepth) {
         self.bytes = bytes
         position = range?.lowerBound ?? 0
         end = range?.upperBound ?? bytes.count
@@ -54,7 +52,7 @@ struct JSONPullParser {
     // MARK: Values
 
     /// What comes next, without consuming it.
-    mutating func peek() throws(JSONError) -> Kind {
+    public mutating func peek() throws(JSONError) -> Kind {
         skipWhitespace()
         guard position < end else { throw failure("ends where a value should be") }
         switch bytes[position] {
@@ -70,7 +68,7 @@ struct JSONPullParser {
 
     /// Validates the next value and returns where it is.
     @discardableResult
-    mutating func skipValue() throws(JSONError) -> Range<Int> {
+    public mutating func skipValue() throws(JSONError) -> Range<Int> {
         let kind = try peek()
         let start = position
         switch kind {
@@ -91,28 +89,28 @@ struct JSONPullParser {
     }
 
     /// The next value, which `peek` has told is a string.
-    mutating func string() throws(JSONError) -> String {
+    public mutating func string() throws(JSONError) -> String {
         let (range, hasEscapes) = try scanString()
         return hasEscapes ? unescaped(range) : String(decoding: bytes[range], as: UTF8.self)
     }
 
     /// The next value, which `peek` has told is a number; infinite if it is too large for a double.
-    mutating func number() throws(JSONError) -> Double {
+    public mutating func number() throws(JSONError) -> Double {
         let start = position
         try scanNumber()
         return Double(String(decoding: bytes[start..<position], as: UTF8.self)) ?? .infinity
     }
 
     /// Nothing but white space may be left.
-    mutating func finish() throws(JSONError) {
+    public mutating func finish() throws(JSONError) {
         skipWhitespace()
         guard position == end else { throw failure("more bytes after the end of the value") }
     }
 
     // MARK: Objects and arrays
 
-    mutating func beginObject() throws(JSONError) { try begin(UInt8(ascii: "{")) }
-    mutating func beginArray() throws(JSONError) { try begin(UInt8(ascii: "[")) }
+    public mutating func beginObject() throws(JSONError) { try begin(UInt8(ascii: "{")) }
+    public mutating func beginArray() throws(JSONError) { try begin(UInt8(ascii: "[")) }
 
     private mutating func begin(_ byte: UInt8) throws(JSONError) {
         skipWhitespace()
@@ -122,7 +120,7 @@ struct JSONPullParser {
     }
 
     /// The next key, and past its colon; nil, and past the brace, if there is none. `isFirst` starts as true.
-    mutating func nextKey(isFirst: inout Bool) throws(JSONError) -> String? {
+    public mutating func nextKey(isFirst: inout Bool) throws(JSONError) -> String? {
         guard try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
         guard position < end, bytes[position] == UInt8(ascii: "\"") else { throw failure("expected a key in quotes") }
         let key = try string()
@@ -141,7 +139,7 @@ struct JSONPullParser {
     }
 
     /// Whether another element follows; past the bracket if not. `isFirst` starts as true.
-    mutating func nextElement(isFirst: inout Bool) throws(JSONError) -> Bool {
+    public mutating func nextElement(isFirst: inout Bool) throws(JSONError) -> Bool {
         try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "]"))
     }
 
@@ -169,9 +167,9 @@ struct JSONPullParser {
 
     // MARK: Bytes
 
-    func failure(_ reason: String) -> JSONError { JSONError(offset: position, reason: reason) }
+    public func failure(_ reason: String) -> JSONError { JSONError(offset: position, reason: reason) }
 
-    mutating func skipWhitespace() {
+    public mutating func skipWhitespace() {
         while position < end {
             switch bytes[position] {
             case 0x20, 0x0A, 0x0D, 0x09: position += 1

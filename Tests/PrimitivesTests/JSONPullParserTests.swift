@@ -2,8 +2,6 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusHTTPAPI
-
 /// Why `bytes` are not one JSON value; nil if they are.
 private func failure(of bytes: [UInt8]) -> JSONError? {
     var parser = JSONPullParser(bytes)

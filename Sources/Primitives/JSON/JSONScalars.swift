@@ -1,15 +1,13 @@
-public import ApusPrimitives
-
 extension String: JSONWritable {
-    public func write(to json: inout JSONWriter) { json.string(self) }
+    @inlinable public func write(to json: inout JSONWriter) { json.string(self) }
 }
 
 extension Bool: JSONWritable {
-    public func write(to json: inout JSONWriter) { json.raw((self ? "true" : "false").utf8) }
+    @inlinable public func write(to json: inout JSONWriter) { json.raw((self ? "true" : "false").utf8) }
 }
 
 extension JSONWritable where Self: BinaryInteger {
-    public func write(to json: inout JSONWriter) { json.raw(String(self).utf8) }
+    @inlinable public func write(to json: inout JSONWriter) { json.raw(String(self).utf8) }
 }
 
 extension Int: JSONWritable {}
@@ -27,21 +25,21 @@ extension Double: JSONWritable {
 }
 
 extension Optional: JSONWritable where Wrapped: JSONWritable {
-    public func write(to json: inout JSONWriter) {
+    @inlinable public func write(to json: inout JSONWriter) {
         if let self { self.write(to: &json) } else { json.null() }
     }
 }
 
 extension Array: JSONWritable where Element: JSONWritable {
-    public func write(to json: inout JSONWriter) { json.array(self) }
+    @inlinable public func write(to json: inout JSONWriter) { json.array(self) }
 }
 
 /// Ascending by key.
 extension Dictionary: JSONWritable where Key == String, Value: JSONWritable {
-    public func write(to json: inout JSONWriter) { json.object(sorted { $0.key < $1.key }) }
+    @inlinable public func write(to json: inout JSONWriter) { json.object(sorted { $0.key < $1.key }) }
 }
 
-extension TaskID: JSONWritable, Decodable {
+extension TaskID: JSONWritable {
     public func write(to json: inout JSONWriter) {
         // By hand: a batch answers with thousands of them.
         withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 36) { text in
@@ -58,26 +56,8 @@ extension TaskID: JSONWritable, Decodable {
             json.plain(UnsafeBufferPointer(text))
         }
     }
-
-    public init(from decoder: any Decoder) throws {
-        let container = try decoder.singleValueContainer()
-        let text = try container.decode(String.self)
-        guard let id = TaskID(text) else {
-            throw DecodingError.dataCorruptedError(in: container, debugDescription: "\"\(text)\" is not a UUID")
-        }
-        self = id
-    }
 }
 
-extension Timestamp: JSONWritable, Decodable {
+extension Timestamp: JSONWritable {
     public func write(to json: inout JSONWriter) { json.plain(rfc3339.utf8) }
-
-    public init(from decoder: any Decoder) throws {
-        let container = try decoder.singleValueContainer()
-        let text = try container.decode(String.self)
-        guard let timestamp = Timestamp(rfc3339: text) else {
-            throw DecodingError.dataCorruptedError(in: container, debugDescription: "\"\(text)\" is not RFC 3339")
-        }
-        self = timestamp
-    }
 }
