@@ -34,6 +34,8 @@ public enum Limits {
     public static let fairnessKeyBytes = 255
     /// Nesting of a JSON document.
     public static let jsonDepth = 128
+    /// Nesting of results, which handlers may build around what was accepted.
+    static let resultDepth = 4 * jsonDepth
     /// Retries of one task.
     public static let retries = 100
     /// How long a handler may have a failed task rest (a day).

@@ -1,3 +1,5 @@
+import ApusPrimitives
+
 /// A JSON document with places for values of others, in its texts: `{"subject": "Order {{payload.id}}"}`.
 ///
 /// A text that is nothing but such a place becomes the value itself, of whatever kind. Names of members stay as they are.
@@ -33,8 +35,11 @@ public struct PayloadTemplate: Sendable {
                 position += 1
                 continue
             }
-            let end = RawValue.end(ofTextAt: position, in: bytes[...])
-            let isName = bytes[end...].first { !RawValue.isSpace($0) } == UInt8(ascii: ":")
+            var parser = JSONPullParser(bytes, in: position..<bytes.count)
+            // Dropped: a template was validated when it was accepted.
+            guard let end = try? parser.skipValue().upperBound else { return nil }
+            parser.skipWhitespace()
+            let isName = bytes[parser.position...].first == UInt8(ascii: ":")
             if isName {
                 output += bytes[position..<end]
             } else {
@@ -50,12 +55,9 @@ public struct PayloadTemplate: Sendable {
     private static func text<Failure: Error>(
         _ inner: ArraySlice<UInt8>, upTo limit: Int, _ value: (String) throws(Failure) -> ArraySlice<UInt8>?
     ) throws(Failure) -> [UInt8]? {
-        let (opening, closing) = (Array("{{".utf8), Array("}}".utf8))
         var output: [UInt8] = [UInt8(ascii: "\"")]
         var rest = inner
-        while let start = RawValue.place(of: opening, in: rest),
-            let end = RawValue.place(of: closing, in: rest[(start + 2)...])
-        {
+        while let start = pair(of: "{", in: rest), let end = pair(of: "}", in: rest[(start + 2)...]) {
             guard output.count <= limit else { return nil }
             let path = String(decoding: rest[(start + 2)..<end], as: UTF8.self).filter { $0 != " " }
             let found = try value(path)
@@ -79,88 +81,9 @@ public struct PayloadTemplate: Sendable {
         }
         return output + rest + [UInt8(ascii: "\"")]
     }
-}
 
-/// Looks into valid JSON without reading all of it.
-public enum RawValue {
-    /// The value at `path`: names of members, and numbers of elements from 0. Nil: there is none.
-    public static func find(_ path: some Collection<Substring>, in json: ArraySlice<UInt8>) -> ArraySlice<UInt8>? {
-        let value = trimmed(json)
-        guard let step = path.first else { return value }
-        guard let first = value.first, first == UInt8(ascii: "{") || first == UInt8(ascii: "[") else { return nil }
-        let isObject = first == UInt8(ascii: "{")
-        let name = Array(step.utf8)
-        var position = value.startIndex + 1
-        var number = 0
-        while true {
-            skipSpace(&position, value)
-            guard position < value.endIndex - 1 else { return nil }
-            var isMeant = Int(step) == number
-            if isObject {
-                let end = end(ofTextAt: position, in: value)
-                isMeant = value[(position + 1)..<(end - 1)].elementsEqual(name)
-                position = end
-                skipSpace(&position, value)
-                position += 1
-                skipSpace(&position, value)
-            }
-            let end = end(ofValueAt: position, in: value)
-            if isMeant { return find(path.dropFirst(), in: value[position..<end]) }
-            position = end
-            skipSpace(&position, value)
-            // The comma.
-            position += 1
-            number += 1
-        }
-    }
-
-    static func isSpace(_ byte: UInt8) -> Bool { byte == 0x20 || byte == 0x09 || byte == 0x0A || byte == 0x0D }
-
-    private static func trimmed(_ json: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
-        var json = json.drop(while: isSpace)
-        while let last = json.last, isSpace(last) { json.removeLast() }
-        return json
-    }
-
-    private static func skipSpace(_ position: inout Int, _ json: ArraySlice<UInt8>) {
-        while position < json.endIndex, isSpace(json[position]) { position += 1 }
-    }
-
-    /// After the closing quote.
-    static func end(ofTextAt start: Int, in json: ArraySlice<UInt8>) -> Int {
-        var position = start + 1
-        while position < json.endIndex, json[position] != UInt8(ascii: "\"") {
-            position += json[position] == UInt8(ascii: "\\") ? 2 : 1
-        }
-        return min(position + 1, json.endIndex)
-    }
-
-    private static func end(ofValueAt start: Int, in json: ArraySlice<UInt8>) -> Int {
-        var position = start
-        var depth = 0
-        while position < json.endIndex {
-            switch json[position] {
-            case UInt8(ascii: "\""):
-                position = end(ofTextAt: position, in: json)
-                if depth == 0 { return position }
-                continue
-            case UInt8(ascii: "{"), UInt8(ascii: "["): depth += 1
-            case UInt8(ascii: "}"), UInt8(ascii: "]"):
-                if depth <= 1 { return depth == 0 ? position : position + 1 }
-                depth -= 1
-            case UInt8(ascii: ",") where depth == 0: return position
-            case let byte where depth == 0 && isSpace(byte): return position
-            default: break
-            }
-            position += 1
-        }
-        return position
-    }
-
-    static func place(of pattern: [UInt8], in bytes: ArraySlice<UInt8>) -> Int? {
-        guard bytes.count >= pattern.count else { return nil }
-        return (bytes.startIndex...(bytes.endIndex - pattern.count)).first {
-            bytes[$0..<($0 + pattern.count)].elementsEqual(pattern)
-        }
+    /// The first position at which `brace` stands twice.
+    private static func pair(of brace: Unicode.Scalar, in text: ArraySlice<UInt8>) -> Int? {
+        text.indices.dropLast().first { text[$0] == UInt8(ascii: brace) && text[$0 + 1] == UInt8(ascii: brace) }
     }
 }

@@ -102,7 +102,7 @@ extension TopicMessage {
         PayloadTemplate(template).filled(upTo: Limits.payloadBytes) { path in
             let steps = path.split(separator: ".")
             switch steps.first {
-            case "payload": return RawValue.find(steps.dropFirst(), in: payload[...])
+            case "payload": return JSONPullParser.value(at: steps.dropFirst(), in: payload)
             // A topic has no character that JSON would write otherwise.
             case "topic" where steps.count == 1: return Array("\"\(topic)\"".utf8)[...]
             default: return nil

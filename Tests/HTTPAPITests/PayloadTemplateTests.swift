@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusService
 import Testing
 
@@ -7,7 +8,7 @@ import Testing
 
     private func filled(_ template: String, upTo limit: Int = 1000) -> String? {
         let bytes = PayloadTemplate(Array(template.utf8)).filled(upTo: limit) { path in
-            RawValue.find(path.split(separator: "."), in: Array(Self.message.utf8)[...])
+            JSONPullParser.value(at: path.split(separator: ".")[...], in: Array(Self.message.utf8))
         }
         return bytes.map { String(decoding: $0, as: UTF8.self) }
     }

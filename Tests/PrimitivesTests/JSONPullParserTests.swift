@@ -73,6 +73,16 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
         #expect(String(decoding: parser.bytes[range], as: UTF8.self) == #"{"b" : [1.50,  "\u0041"]}"#)
     }
 
+    /// Names count as they are spelled, since the paths of a template are not unescaped either.
+    @Test(arguments: [
+        ("a.1.b", "1.50"), (#"\u00e9"#, "[ ]"), ("0", "true"), ("é", nil), ("a.2", nil), ("a.-1", nil), ("a.0.b", nil),
+    ])
+    func valuesAreFoundByTheirPath(path: String, value: String?) {
+        let json = Array(#" {"a" : [7, {"b": 1.50 }], "\u00e9": [ ], "0": true, "0": false}"#.utf8)
+        let found = JSONPullParser.value(at: path.split(separator: ".")[...], in: json)
+        #expect(found.map { String(decoding: $0, as: UTF8.self) } == value)
+    }
+
     /// Foundation's decoder is the oracle. Where they may differ, as the type's comment says, the inputs are not drawn: no
     /// byte order marks or other encodings, no numbers past a double, no more than the depth.
     @Test func agreesWithFoundationOnMutatedDocuments() {

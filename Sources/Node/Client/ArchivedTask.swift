@@ -37,6 +37,7 @@ struct ArchivedTask {
     }
 
     /// The members of an object, as they are spelled. Only the extent of values is looked at, not whether they are JSON.
+    /// `JSONPullParser` would refuse the whole for a flaw in a payload or result, and dependent tasks would go on waiting.
     static func members(of json: [UInt8]) -> [String: ArraySlice<UInt8>]? {
         guard json.first == UInt8(ascii: "{"), json.last == UInt8(ascii: "}") else { return nil }
         var members: [String: ArraySlice<UInt8>] = [:]

@@ -79,7 +79,7 @@ public struct JSONPullParser: Sendable {
         case .object:
             try beginObject()
             var isFirst = true
-            while try skipKey(isFirst: &isFirst) { try skipValue() }
+            while try scanKey(isFirst: &isFirst) != nil { try skipValue() }
         case .array:
             try beginArray()
             var isFirst = true
@@ -90,8 +90,8 @@ public struct JSONPullParser: Sendable {
 
     /// The next value, which `peek` has told is a string.
     public mutating func string() throws(JSONError) -> String {
-        let (range, hasEscapes) = try scanString()
-        return hasEscapes ? unescaped(range) : String(decoding: bytes[range], as: UTF8.self)
+        let string = try scanString()
+        return text(of: string)
     }
 
     /// The next value, which `peek` has told is a number; infinite if it is too large for a double.
@@ -121,21 +121,17 @@ public struct JSONPullParser: Sendable {
 
     /// The next key, and past its colon; nil, and past the brace, if there is none. `isFirst` starts as true.
     public mutating func nextKey(isFirst: inout Bool) throws(JSONError) -> String? {
+        guard let key = try scanKey(isFirst: &isFirst) else { return nil }
+        return text(of: key)
+    }
+
+    private mutating func scanKey(isFirst: inout Bool) throws(JSONError) -> ScannedString? {
         guard try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
         guard position < end, bytes[position] == UInt8(ascii: "\"") else { throw failure("expected a key in quotes") }
-        let key = try string()
+        let key = try scanString()
         skipWhitespace()
         try expect(UInt8(ascii: ":"))
         return key
-    }
-
-    private mutating func skipKey(isFirst: inout Bool) throws(JSONError) -> Bool {
-        guard try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return false }
-        guard position < end, bytes[position] == UInt8(ascii: "\"") else { throw failure("expected a key in quotes") }
-        _ = try scanString()
-        skipWhitespace()
-        try expect(UInt8(ascii: ":"))
-        return true
     }
 
     /// Whether another element follows; past the bracket if not. `isFirst` starts as true.
@@ -163,6 +159,40 @@ public struct JSONPullParser: Sendable {
         }
         isFirst = false
         return true
+    }
+
+    // MARK: Paths
+
+    /// The value at `path`, as it is spelled; nil: there is none. What follows it is not read.
+    ///
+    /// - Parameter path: names of members as they are spelled, escapes too, and numbers of elements from 0.
+    public static func value(at path: ArraySlice<Substring>, in json: [UInt8]) -> ArraySlice<UInt8>? {
+        var parser = JSONPullParser(json, maximumDepth: Limits.resultDepth)
+        // Dropped: what is not JSON has no values.
+        return try? path.allSatisfy { try parser.enter($0) } ? json[parser.skipValue()] : nil
+    }
+
+    /// Whether the next value has a member or element `step`, which then comes next.
+    private mutating func enter(_ step: Substring) throws(JSONError) -> Bool {
+        var isFirst = true
+        switch try peek() {
+        case .object:
+            try beginObject()
+            while let key = try scanKey(isFirst: &isFirst) {
+                if bytes[key.range].elementsEqual(step.utf8) { return true }
+                try skipValue()
+            }
+        case .array:
+            guard var ahead = Int(step), ahead >= 0 else { return false }
+            try beginArray()
+            while try nextElement(isFirst: &isFirst) {
+                if ahead == 0 { return true }
+                try skipValue()
+                ahead -= 1
+            }
+        case .string, .number, .boolean, .null: break
+        }
+        return false
     }
 
     // MARK: Bytes
@@ -222,8 +252,15 @@ public struct JSONPullParser: Sendable {
 
     private func isDigit(_ byte: UInt8) -> Bool { byte &- 0x30 < 10 }
 
-    /// Past the closing quote. The range is between the quotes.
-    private mutating func scanString() throws(JSONError) -> (Range<Int>, hasEscapes: Bool) {
+    /// A string in `bytes`. The range is between its quotes.
+    private typealias ScannedString = (range: Range<Int>, hasEscapes: Bool)
+
+    private func text(of string: ScannedString) -> String {
+        string.hasEscapes ? unescaped(string.range) : String(decoding: bytes[string.range], as: UTF8.self)
+    }
+
+    /// Past the closing quote.
+    private mutating func scanString() throws(JSONError) -> ScannedString {
         position += 1
         let start = position
         var hasEscapes = false

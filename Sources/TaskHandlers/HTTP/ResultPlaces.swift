@@ -30,7 +30,7 @@ enum ResultPlaces {
             let part = try PayloadTemplate(Array(value)).filled(upTo: limit) { path throws(HandlerError) in
                 let steps = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
                 guard let number = number(path, of: attempt.parents.count), let result = results[number],
-                    let value = RawValue.find(steps, in: result[...])
+                    let value = JSONPullParser.value(at: steps, in: result)
                 else { throw .invalidPayload("payload has {{\(path)}}, which is not in the result") }
                 return name == "url" ? encoded(value) : value
             }

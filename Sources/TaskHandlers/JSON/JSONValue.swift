@@ -1,5 +1,7 @@
+import ApusPrimitives
+
 /// A JSON document, with what decoders to Swift types lose: the order of members, and how a number was written.
-enum JSONValue: Hashable, Sendable {
+enum JSONValue: Hashable, Sendable, JSONWritable {
     case null
     case boolean(Bool)
     /// Written without fraction and exponent, and within 64 bits.
@@ -35,57 +37,19 @@ enum JSONValue: Hashable, Sendable {
     }
 
     /// The document in as few bytes as it takes.
-    var bytes: [UInt8] {
-        var output: [UInt8] = []
-        write(to: &output)
-        return output
-    }
+    var bytes: [UInt8] { JSONWriter.bytes(of: self, reserving: 0) }
 
-    private func write(to output: inout [UInt8]) {
+    func write(to json: inout JSONWriter) {
         switch self {
-        case .null: output += "null".utf8
-        case .boolean(let value): output += (value ? "true" : "false").utf8
-        case .integer(let value): output += String(value).utf8
-        // The shortest digits that read back as the same value.
-        case .number(let value): output += (value.isFinite ? value.description : "null").utf8
-        case .numeral(let text): output += text.utf8
-        case .string(let value): Self.write(value, to: &output)
-        case .array(let elements):
-            output.append(UInt8(ascii: "["))
-            for (index, element) in elements.enumerated() {
-                if index > 0 { output.append(UInt8(ascii: ",")) }
-                element.write(to: &output)
-            }
-            output.append(UInt8(ascii: "]"))
-        case .object(let members):
-            output.append(UInt8(ascii: "{"))
-            for (index, member) in members.enumerated() {
-                if index > 0 { output.append(UInt8(ascii: ",")) }
-                Self.write(member.name, to: &output)
-                output.append(UInt8(ascii: ":"))
-                member.value.write(to: &output)
-            }
-            output.append(UInt8(ascii: "}"))
+        case .null: json.null()
+        case .boolean(let value): value.write(to: &json)
+        case .integer(let value): value.write(to: &json)
+        // The shortest digits that read back as the same value; `1.0` keeps its fraction.
+        case .number(let value): json.raw((value.isFinite ? value.description : "null").utf8)
+        case .numeral(let text): json.raw(text.utf8)
+        case .string(let value): json.string(value)
+        case .array(let elements): json.array(elements)
+        case .object(let members): json.object(members.lazy.map { (key: $0.name, value: $0.value) })
         }
-    }
-
-    private static func write(_ text: String, to output: inout [UInt8]) {
-        output.append(UInt8(ascii: "\""))
-        for byte in text.utf8 {
-            switch byte {
-            case UInt8(ascii: "\""), UInt8(ascii: "\\"):
-                output.append(UInt8(ascii: "\\"))
-                output.append(byte)
-            // Short where JSON has a short form: what was read does not grow when it is written again.
-            case 0x08: output += "\\b".utf8
-            case 0x0C: output += "\\f".utf8
-            case UInt8(ascii: "\n"): output += "\\n".utf8
-            case UInt8(ascii: "\r"): output += "\\r".utf8
-            case UInt8(ascii: "\t"): output += "\\t".utf8
-            case 0..<0x20: output += "\\u00\(byte < 0x10 ? "0" : "")\(String(byte, radix: 16))".utf8
-            default: output.append(byte)
-            }
-        }
-        output.append(UInt8(ascii: "\""))
     }
 }
