@@ -238,4 +238,14 @@ extension Limits {
     public static let servedTypes = 10_000
     /// Slots in which something runs: a handler that does not end runs beside the next task.
     static let busySlots = 65_536
+    /// Takeovers that a node remembers.
+    public static let takeovers = 64
+    /// Queues of one status answer.
+    public static let reportedQueues = 10_000
+    /// Queues that one circuit breaker is told to hold up.
+    public static let heldQueues = 100
+    /// Why a node takes no submissions: a sentence.
+    static let reasonBytes = 1024
+    /// Sentences about what is wrong with a node.
+    static let complaints = 64
 }

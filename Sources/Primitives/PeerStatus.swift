@@ -1,6 +1,3 @@
-public import ApusPrimitives
-public import ApusTaskLedger
-
 /// What a node tells a peer about itself, for reports of the whole cluster.
 public struct PeerStatus: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
@@ -268,14 +265,4 @@ public struct PeerStatus: Hashable, Sendable {
 extension Limits {
     /// Percent of the room for idempotency keys from which on people are warned.
     static let tightKeyShare: UInt64 = 80
-    /// Takeovers that a node remembers.
-    public static let takeovers = 64
-    /// Queues of one status answer.
-    public static let reportedQueues = 10_000
-    /// Queues that one circuit breaker is told to hold up.
-    public static let heldQueues = 100
-    /// Why a node takes no submissions: a sentence.
-    static let reasonBytes = 1024
-    /// Sentences about what is wrong with a node.
-    static let complaints = 64
 }

@@ -1,6 +1,5 @@
+import ApusPrimitives
 import Testing
-
-@testable import ApusWire
 
 @Suite struct PeerStatusTests {
     @Test func theShareOfKeysTakesEveryNumberOfANeighbour() {
