@@ -2,6 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusViews
 import Foundation
 import HTTPTypes
 import Testing
@@ -121,6 +122,46 @@ import Testing
 
     @Test func workers() throws {
         try expect(JSONWriter.bytes(of: WorkersDocument(Samples.workforce)), "workers.json")
+    }
+
+    /// One member tells all that it can, and one does not answer.
+    @Test func cluster() throws {
+        var report = Samples.cluster
+        let member = Samples.member(3)
+        report.members.append(
+            .init(
+                name: member.name, state: .dead, since: member.since, generation: member.generation,
+                incarnation: member.incarnation, profile: member.profile, load: LoadDigest()))
+        report.members[0].disk?.resultBytes = 11
+        report.members[0].disk?.resultLimit = 12
+        report.members[0].disk?.workBytes = 13
+        (report.outcomes, report.queuedBytes) = (.init(count: 14, bytes: 15, cut: 16), 17)
+        try expect(JSONWriter.bytes(of: ClusterDocument(report)), "cluster.json")
+    }
+
+    /// The file has a line for each.
+    @Test func smallerReports() throws {
+        let (node, missing) = (Samples.node(1), [Samples.node(2)])
+        let moment = NodeMoment(
+            second: 1_799_999_999, accepted: 1, completed: 2, failed: 3, ready: 4, running: 5, oldest: 6)
+        var queue = Samples.queues[0]
+        (queue.statistics.arrivals, queue.statistics.completions, queue.statistics.span) = (5, 4, .seconds(2))
+        queue.statistics.runs.add(.milliseconds(250))
+        (queue.settings.maxLength, queue.settings.retry, queue.settings.rate) = (9, Samples.spec.retry, 1500)
+        var type = TaskTypeReport(name: "echo")
+        type.figures = TypeFigures(name: "echo")
+        let documents: [any JSONWritable] = [
+            HealthDocument(Samples.health), StatusDocument(status: "live", node: "n"),
+            LogLevelDocument(node: node, level: "debug", time: .milliseconds(1500)),
+            HistoryDocument(ClusterHistory(nodes: [node: [moment]], missing: missing), seconds: 2, until: Samples.time),
+            RecoveryDocument(Samples.recovery), QueuesDocument(Samples.queues + [queue]), TaskTypesDocument([type]),
+            ScalingDocument(ScalingReport([queue], Samples.workers, at: Samples.time)),
+            CancelledDocument(RecallOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isTrial: true),
+            SweepDocument(SweepOutcome(done: 1, left: 2, missing: missing), isPurge: true),
+            LetterGroupsDocument(Samples.letterGroups), EventsDocument(Samples.story), WhyDocument(Samples.story),
+        ]
+        let lines = documents.map { JSONWriter.bytes(of: $0) }
+        try expect(Array(lines.joined(separator: "\n".utf8)), "reports.jsonl")
     }
 
     @Test func workflows() async throws {
