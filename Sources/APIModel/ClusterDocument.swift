@@ -53,8 +53,8 @@ public struct ClusterDocument: Hashable, Sendable, Decodable {
         takeovers = report.takeovers.map(TakeoverDocument.init)
         losses = report.losses.map(LossDocument.init)
         deadLetters = LettersDocument(report.letters)
-        outcomes = OutcomesDocument(report.outcomes)
-        queuedBytes = report.queuedBytes
+        outcomes = OutcomesDocument(report.retention)
+        queuedBytes = report.retention.queuedBytes
         recovered = sum(report.takeovers.map(\.recovered))
         let lostTasks = report.losses.compactMap(\.tasks)
         lost = lostTasks.count == report.losses.count ? sum(lostTasks) : nil

@@ -46,7 +46,7 @@ public struct LettersDocument: Hashable, Sendable, Decodable, JSONWritable {
 
     enum CodingKeys: String, CodingKey { case count, bytes, oldest, dropped }
 
-    init(_ letters: ClusterReport.Letters) {
+    init(_ letters: PeerStatus.Letters) {
         count = letters.count
         bytes = letters.bytes
         oldest = letters.oldest
@@ -74,10 +74,10 @@ public struct OutcomesDocument: Hashable, Sendable, Decodable, JSONWritable {
 
     enum CodingKeys: String, CodingKey { case count, bytes, cut }
 
-    init(_ outcomes: ClusterReport.Outcomes) {
-        count = outcomes.count
-        bytes = outcomes.bytes
-        cut = outcomes.cut
+    init(_ retention: PeerStatus.Retention) {
+        count = retention.outcomes
+        bytes = retention.outcomeBytes
+        cut = retention.cut
     }
 
     public func write(to json: inout JSONWriter) {

@@ -134,6 +134,7 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
     }
 
     init(_ member: ClusterReport.MemberReport) {
+        let status = member.status
         name = member.name.rawValue
         state = member.state.rawValue
         since = member.since
@@ -143,21 +144,21 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
         peer = member.profile.peer.description
         gossip = member.profile.gossip.description
         slots = Int(member.profile.slots)
-        busy = member.busySlots
+        busy = status?.busy.count
         load = Load(member.load)
-        completed = member.completed
-        failed = member.failed
-        duplicatesDiscarded = member.duplicatesDiscarded
-        stolen = member.stolen
-        view = View(number: member.viewNumber, digest: member.viewDigest.map(digest))
+        completed = status?.completed
+        failed = status?.failed
+        duplicatesDiscarded = status?.duplicatesDiscarded
+        stolen = status?.stolen
+        view = View(number: status?.viewNumber, digest: status.map { digest($0.viewDigest) })
         isVoter = member.isVoter
         dataAgeSeconds = Double(member.dataAge.milliseconds) / 1000
-        registry = Registry(isConnected: member.isRegistryConnected, unwrittenResults: member.unwrittenResults)
-        disk = member.disk.map(Disk.init)
-        turns = member.turns.map(Turns.init)
-        mayStart = member.mayStart
-        reachesMajority = member.reachesMajority
-        unready = member.unreadiness
+        registry = Registry(isConnected: status?.isRegistryConnected, unwrittenResults: status?.unwrittenResults)
+        disk = status.map { Disk($0.disk, $0.files) }
+        turns = status?.turns.map(Turns.init)
+        mayStart = status?.standing.mayStart
+        reachesMajority = status?.standing.reachesMajority
+        unready = status?.standing.unreadiness
     }
 }
 
@@ -235,7 +236,7 @@ extension MemberDocument.Registry: JSONWritable {
 }
 
 extension MemberDocument.Turns: JSONWritable {
-    init(_ turns: ClusterReport.Turns) {
+    init(_ turns: PeerStatus.Turns) {
         usualSeconds = Self.seconds(turns.usual)
         longestSeconds = Self.seconds(turns.longest)
         usualWorkSeconds = Self.seconds(turns.usualWork)
@@ -255,14 +256,14 @@ extension MemberDocument.Turns: JSONWritable {
 }
 
 extension MemberDocument.Disk: JSONWritable {
-    init(_ disk: ClusterReport.Disk) {
+    init(_ disk: PeerStatus.Disk, _ files: PeerStatus.Files?) {
         journalBytes = disk.journalBytes
         isFull = disk.isFull
         sync = disk.sync
         lastSyncAgeSeconds = disk.sinceSync.map { Double($0.milliseconds) / 1000 }
         worstSyncSeconds = Double(disk.worstSync.nanoseconds / 1000) / 1_000_000
-        resultBytes = disk.resultBytes
-        resultLimitBytes = disk.resultLimit
+        resultBytes = files?.bytes
+        resultLimitBytes = files?.limit
         workBytes = disk.workBytes
     }
 

@@ -84,85 +84,6 @@ public struct ClusterReport: Sendable, Hashable {
         case absent
     }
 
-    /// The journal of a member, and the disk that it is on.
-    public struct Disk: Sendable, Hashable {
-        public var journalBytes: UInt64
-        /// No room: the member takes no new tasks, and goes on with those that it has.
-        public var isFull: Bool
-        /// `always`, `interval:100ms` or `never`.
-        public var sync: String
-        /// Since the last sync ended; nil before the first of its process.
-        public var sinceSync: Duration?
-        /// From handing something to the disk until it was durable, the longest since its process began.
-        public var worstSync: Duration
-        /// Of the large results that it keeps, and what they may take now; nil: a node of an earlier version.
-        public var resultBytes: UInt64?
-        public var resultLimit: UInt64?
-        /// Files that tasks have left in the work folder; nil: it does not tell.
-        public var workBytes: UInt64?
-
-        public init(
-            journalBytes: UInt64, isFull: Bool, sync: String, sinceSync: Duration?, worstSync: Duration,
-            workBytes: UInt64? = nil
-        ) {
-            self.workBytes = workBytes
-            self.journalBytes = journalBytes
-            self.isFull = isFull
-            self.sync = sync
-            self.sinceSync = sinceSync
-            self.worstSync = worstSync
-        }
-    }
-
-    /// How long the turns of a member's loop have taken since its process began: so long it answered nobody.
-    public struct Turns: Sendable, Hashable {
-        /// 99.9 % take no longer.
-        public var usual: Duration
-        public var longest: Duration
-        /// Of these, what the loop's thread has worked: the rest it waited for a processor.
-        public var usualWork: Duration
-        public var longestWork: Duration
-
-        public init(usual: Duration, longest: Duration, usualWork: Duration, longestWork: Duration) {
-            self.usual = usual
-            self.longest = longest
-            self.usualWork = usualWork
-            self.longestWork = longestWork
-        }
-    }
-
-    /// What has ended and is kept in ledgers, but for dead letters.
-    public struct Outcomes: Sendable, Hashable {
-        public var count: UInt64
-        public var bytes: UInt64
-        /// Given up before their result_ttl for the bounds, though no registry has them, since the processes of their nodes
-        /// began.
-        public var cut: UInt64
-
-        public init(count: UInt64 = 0, bytes: UInt64 = 0, cut: UInt64 = 0) {
-            self.count = count
-            self.bytes = bytes
-            self.cut = cut
-        }
-    }
-
-    /// Tasks that have failed for good.
-    public struct Letters: Sendable, Hashable {
-        public var count: UInt64
-        public var bytes: UInt64
-        /// When the oldest one failed.
-        public var oldest: Timestamp?
-        /// Given up for the bounds, since the processes of their nodes began.
-        public var dropped: UInt64
-
-        public init(count: UInt64 = 0, bytes: UInt64 = 0, oldest: Timestamp? = nil, dropped: UInt64 = 0) {
-            self.count = count
-            self.bytes = bytes
-            self.oldest = oldest
-            self.dropped = dropped
-        }
-    }
-
     public struct MemberReport: Sendable, Hashable {
         public var name: NodeName
         public var state: MemberState
@@ -172,40 +93,16 @@ public struct ClusterReport: Sendable, Hashable {
         public var incarnation: Incarnation
         public var profile: MemberProfile
         public var load: LoadDigest
-        /// Slots that run a task; nil if the member did not answer.
-        public var busySlots: Int?
-        /// Outcomes recorded since its process began.
-        public var completed: UInt64?
-        public var failed: UInt64?
-        public var duplicatesDiscarded: UInt64?
-        /// Tasks of other owners that it has run.
-        public var stolen: UInt64?
-        /// The view that it has installed.
-        public var viewNumber: UInt64?
-        public var viewDigest: UInt64?
         public var isVoter: Bool
         /// Age of what is told about it.
         public var dataAge: Duration
-        /// Whether its link to the registry is up; nil: unknown, or no registry.
-        public var isRegistryConnected: Bool?
-        /// Outcomes that wait for the registry.
-        public var unwrittenResults: UInt64?
-        public var disk: Disk?
-        public var turns: Turns?
-        /// Whether it may start tasks: a majority of the voters has just said so.
-        public var mayStart: Bool?
-        /// Whether it hears from a majority of the voters.
-        public var reachesMajority: Bool?
-        /// Why it takes no submissions; nil: it does, or did not answer.
-        public var unreadiness: String?
+        /// What it says of itself; nil: it did not answer.
+        public var status: PeerStatus?
 
         public init(
             name: NodeName, state: MemberState, since: Timestamp, generation: Generation, incarnation: Incarnation,
-            profile: MemberProfile, load: LoadDigest, busySlots: Int? = nil, completed: UInt64? = nil,
-            failed: UInt64? = nil, duplicatesDiscarded: UInt64? = nil, stolen: UInt64? = nil, viewNumber: UInt64? = nil,
-            viewDigest: UInt64? = nil, isVoter: Bool = false, dataAge: Duration = .zero,
-            isRegistryConnected: Bool? = nil, unwrittenResults: UInt64? = nil, disk: Disk? = nil,
-            turns: Turns? = nil, mayStart: Bool? = nil, reachesMajority: Bool? = nil, unreadiness: String? = nil
+            profile: MemberProfile, load: LoadDigest, isVoter: Bool = false, dataAge: Duration = .zero,
+            status: PeerStatus? = nil
         ) {
             self.name = name
             self.state = state
@@ -214,22 +111,9 @@ public struct ClusterReport: Sendable, Hashable {
             self.incarnation = incarnation
             self.profile = profile
             self.load = load
-            self.busySlots = busySlots
-            self.completed = completed
-            self.failed = failed
-            self.duplicatesDiscarded = duplicatesDiscarded
-            self.stolen = stolen
-            self.viewNumber = viewNumber
-            self.viewDigest = viewDigest
             self.isVoter = isVoter
             self.dataAge = dataAge
-            self.isRegistryConnected = isRegistryConnected
-            self.unwrittenResults = unwrittenResults
-            self.disk = disk
-            self.turns = turns
-            self.mayStart = mayStart
-            self.reachesMajority = reachesMajority
-            self.unreadiness = unreadiness
+            self.status = status
         }
     }
 
@@ -294,17 +178,15 @@ public struct ClusterReport: Sendable, Hashable {
     public var takeovers: [Takeover]
     public var losses: [Loss]
     /// Of the nodes that answer.
-    public var letters: Letters
-    public var outcomes: Outcomes
-    /// About how many bytes of open tasks the nodes hold, and of outcomes that the registry lacks.
-    public var queuedBytes: UInt64
+    public var letters: PeerStatus.Letters
+    public var retention: PeerStatus.Retention
     /// What a user should know or do; empty if all is well.
     public var warnings: [String]
 
     public init(
         name: String, id: ClusterID?, answeredBy: NodeName, viewNumber: UInt64, viewDigest: UInt64, viewsAgree: Bool,
         voters: [NodeName], copies: Int, members: [MemberReport], ledgers: [LedgerReport], takeovers: [Takeover],
-        losses: [Loss], letters: Letters = Letters(), outcomes: Outcomes = Outcomes(), queuedBytes: UInt64 = 0,
+        losses: [Loss], letters: PeerStatus.Letters = .init(), retention: PeerStatus.Retention = .init(),
         warnings: [String]
     ) {
         self.name = name
@@ -320,8 +202,7 @@ public struct ClusterReport: Sendable, Hashable {
         self.takeovers = takeovers
         self.losses = losses
         self.letters = letters
-        self.outcomes = outcomes
-        self.queuedBytes = queuedBytes
+        self.retention = retention
         self.warnings = warnings
     }
 }

@@ -132,10 +132,9 @@ import Testing
             .init(
                 name: member.name, state: .dead, since: member.since, generation: member.generation,
                 incarnation: member.incarnation, profile: member.profile, load: LoadDigest()))
-        report.members[0].disk?.resultBytes = 11
-        report.members[0].disk?.resultLimit = 12
-        report.members[0].disk?.workBytes = 13
-        (report.outcomes, report.queuedBytes) = (.init(count: 14, bytes: 15, cut: 16), 17)
+        report.members[0].status?.files = .init(count: 10, bytes: 11, limit: 12)
+        report.members[0].status?.disk.workBytes = 13
+        report.retention = .init(outcomes: 14, outcomeBytes: 15, cut: 16, queuedBytes: 17)
         try expect(JSONWriter.bytes(of: ClusterDocument(report)), "cluster.json")
     }
 

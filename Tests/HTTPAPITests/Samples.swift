@@ -124,15 +124,23 @@ enum Samples {
             profile: MemberProfile(
                 gossip: address, peer: address, http: address, disk: StoreID(1), store: StoreID(2), slots: 4),
             load: LoadDigest(ready: 1, open: 2, headPriority: 8, isDraining: false, freeSlots: 3, oldestAge: 15),
-            busySlots: 1, completed: 2, failed: 3, duplicatesDiscarded: 4, stolen: 5, viewNumber: 6, viewDigest: .max,
-            isVoter: true, dataAge: .milliseconds(20), isRegistryConnected: true, unwrittenResults: 7,
-            disk: ClusterReport.Disk(
+            isVoter: true, dataAge: .milliseconds(20), status: status(number))
+    }
+
+    private static func status(_ number: Int) -> PeerStatus {
+        PeerStatus(
+            node: NodeID(name: node(number), generation: Generation(9)), viewNumber: 6, viewDigest: .max,
+            load: LoadDigest(), slotCount: 4,
+            busy: [.init(index: 0, task: id, taskType: "echo", queue: "mail", ledger: LedgerID(1), since: time)],
+            taskTypes: [], completed: 2, failed: 3, duplicatesDiscarded: 4, stolen: 5, unwrittenResults: 7,
+            isRegistryConnected: true, ledgers: [], queues: [], takeovers: [],
+            disk: .init(
                 journalBytes: 123_456_789, isFull: true, sync: "interval:100ms", sinceSync: .milliseconds(1500),
                 worstSync: .microseconds(2345)),
-            turns: ClusterReport.Turns(
+            standing: .init(mayStart: false, reachesMajority: true, unreadiness: "it waits"),
+            turns: .init(
                 usual: .microseconds(1200), longest: .milliseconds(7), usualWork: .microseconds(900),
-                longestWork: .milliseconds(5)), mayStart: false,
-            reachesMajority: true, unreadiness: "it waits")
+                longestWork: .milliseconds(5)))
     }
 
     static func pulse(_ change: (inout ClusterPulse) -> Void) -> ClusterPulse {

@@ -117,13 +117,11 @@ extension NodeService {
             name: node.configuration.cluster, id: view?.cluster, answeredBy: node.name, viewNumber: view?.number ?? 0,
             viewDigest: mine?.viewDigest ?? 0, viewsAgree: digests.count <= 1, voters: view?.voters.map(\.name) ?? [],
             copies: Int(view?.settings.copies ?? 0), members: members, ledgers: ledgers,
-            takeovers: takeovers, losses: losses, letters: letters(all), outcomes: outcomes(all),
-            queuedBytes: all.answers.values.reduce(0) { $0 &+ $1.retention.queuedBytes },
-            warnings: warnings)
+            takeovers: takeovers, losses: losses, letters: letters(all), retention: retention(all), warnings: warnings)
     }
 
-    private func letters(_ all: Everybody) -> ClusterReport.Letters {
-        all.answers.values.map(\.letters).reduce(into: ClusterReport.Letters()) { total, letters in
+    private func letters(_ all: Everybody) -> PeerStatus.Letters {
+        all.answers.values.map(\.letters).reduce(into: PeerStatus.Letters()) { total, letters in
             total.count &+= letters.count
             total.bytes &+= letters.bytes
             total.dropped &+= letters.dropped
@@ -131,11 +129,12 @@ extension NodeService {
         }
     }
 
-    private func outcomes(_ all: Everybody) -> ClusterReport.Outcomes {
-        all.answers.values.map(\.retention).reduce(into: ClusterReport.Outcomes()) { total, retention in
-            total.count &+= retention.outcomes
-            total.bytes &+= retention.outcomeBytes
+    private func retention(_ all: Everybody) -> PeerStatus.Retention {
+        all.answers.values.map(\.retention).reduce(into: PeerStatus.Retention()) { total, retention in
+            total.outcomes &+= retention.outcomes
+            total.outcomeBytes &+= retention.outcomeBytes
             total.cut &+= retention.cut
+            total.queuedBytes &+= retention.queuedBytes
         }
     }
 
@@ -157,27 +156,9 @@ extension NodeService {
             name: record.id.name, state: node.state(of: record, in: all.view),
             since: Timestamp(milliseconds: wall.milliseconds - (now - record.since).milliseconds),
             generation: record.id.generation, incarnation: record.incarnation, profile: record.profile,
-            load: status?.load ?? record.load, busySlots: status?.busy.count, completed: status?.completed,
-            failed: status?.failed, duplicatesDiscarded: status?.duplicatesDiscarded, stolen: status?.stolen,
-            viewNumber: status?.viewNumber, viewDigest: status?.viewDigest,
+            load: status?.load ?? record.load,
             isVoter: all.view?.voters.contains { $0.name == record.id.name } ?? false,
-            dataAge: status != nil ? .zero : record.heardAt.map { now - $0 } ?? (now - record.since),
-            isRegistryConnected: status?.isRegistryConnected, unwrittenResults: status?.unwrittenResults,
-            disk: status.map {
-                var disk = ClusterReport.Disk(
-                    journalBytes: $0.disk.journalBytes, isFull: $0.disk.isFull, sync: $0.disk.sync,
-                    sinceSync: $0.disk.sinceSync, worstSync: $0.disk.worstSync)
-                disk.workBytes = $0.disk.workBytes
-                disk.resultBytes = $0.files?.bytes
-                disk.resultLimit = $0.files?.limit
-                return disk
-            },
-            turns: status?.turns.map {
-                ClusterReport.Turns(
-                    usual: $0.usual, longest: $0.longest, usualWork: $0.usualWork, longestWork: $0.longestWork)
-            },
-            mayStart: status?.standing.mayStart, reachesMajority: status?.standing.reachesMajority,
-            unreadiness: status?.standing.unreadiness)
+            dataAge: status != nil ? .zero : record.heardAt.map { now - $0 } ?? (now - record.since), status: status)
     }
 }
 

@@ -23,11 +23,11 @@ extension NodeService {
     /// Who takes no tasks, and why. Without a majority all have the same reason: it is told once.
     private func majority(_ members: [ClusterReport.MemberReport], _ view: View) -> [String] {
         let living = view.voters.count { voter in members.contains { $0.name == voter.name && $0.state == .alive } }
-        let mine = members.first { $0.name == node.name }
+        let mine = members.first { $0.name == node.name }?.status?.standing
         if living < view.majority {
             return [mine?.unreadiness ?? "only \(living) of \(view.voters.count) voters live: no view can change"]
         }
-        return members.filter { $0.state == .alive && !$0.load.isDraining }.compactMap(\.unreadiness)
+        return members.filter { $0.state == .alive && !$0.load.isDraining }.compactMap(\.status?.standing.unreadiness)
     }
 
     private func unavailable(_ ledgers: [ClusterReport.LedgerReport]) -> [String] {
@@ -59,7 +59,7 @@ extension NodeService {
     }
 
     private func disks(_ members: [ClusterReport.MemberReport]) -> [String] {
-        members.filter { $0.disk?.isFull == true }.map {
+        members.filter { $0.status?.disk.isFull == true }.map {
             "\($0.name) has no room on its disk: it takes no new tasks and goes on with those that it has; free space "
                 + "there, and it takes tasks again by itself"
         }

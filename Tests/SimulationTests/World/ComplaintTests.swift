@@ -47,7 +47,7 @@ import Testing
         #expect(warnings.first?.contains("OOM") == true)
         #expect(Self.metric("apus_registry_connected", colony, at: 1) == 0)
         let report = Self.ask(colony, at: 0) { await $0.cluster() }
-        #expect(report?.members.allSatisfy { $0.isRegistryConnected == false } == true)
+        #expect(report?.members.allSatisfy { $0.status?.isRegistryConnected == false } == true)
 
         let late = colony.world.addNode(seeds: [])
         late.start()
