@@ -2,7 +2,7 @@ public import ApusPrimitives
 public import ApusService
 
 /// Answer of `DELETE /api/tasks`.
-public struct CancelledDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct CancelledDocument: EncodedDocument {
     /// They were only counted.
     public var isTrial: Bool
     /// They will not run.
@@ -15,7 +15,10 @@ public struct CancelledDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
-        case isTrial = "dry_run", cancelled, stopping, nextCursor = "next_cursor", missing
+        case isTrial = "dry_run"
+        case cancelled, stopping
+        case nextCursor = "next_cursor"
+        case missing
     }
 
     public init(_ outcome: RecallOutcome, isTrial: Bool) {
@@ -33,15 +36,5 @@ public struct CancelledDocument: Hashable, Sendable, Decodable, JSONWritable {
         sum.stopping += stopping
         sum.missing = Set(missing).union(next.missing).sorted()
         return sum
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.isTrial, isTrial)
-            object.put(.cancelled, cancelled)
-            object.put(.stopping, stopping)
-            object.put(.nextCursor, nextCursor)
-            object.put(.missing, missing)
-        }
     }
 }

@@ -1,9 +1,9 @@
-public import ApusPrimitives
+import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/cluster`: the cluster as one node sees it, with what the others say of themselves.
-public struct ClusterDocument: Hashable, Sendable, Decodable {
-    public struct View: Hashable, Sendable, Decodable {
+public struct ClusterDocument: EncodedDocument {
+    public struct View: EncodedDocument {
         public var number: UInt64
         /// 16 hexadecimal digits; equal for equal views.
         public var digest: String
@@ -38,6 +38,16 @@ public struct ClusterDocument: Hashable, Sendable, Decodable {
     /// What a user should know or do.
     public var warnings: [String]
 
+    enum CodingKeys: String, CodingKey {
+        case status, name, id
+        case answeredBy = "answered_by"
+        case view, members, ledgers, takeovers, recovered, lost, losses
+        case deadLetters = "dead_letters"
+        case outcomes
+        case queuedBytes = "queued_bytes"
+        case warnings
+    }
+
     public var isHealthy: Bool { status == "healthy" }
 
     public init(_ report: ClusterReport) {
@@ -67,50 +77,6 @@ public struct ClusterDocument: Hashable, Sendable, Decodable {
         report.viewsAgree && report.warnings.isEmpty
             && report.ledgers.allSatisfy { $0.isAvailable && $0.isFullyReplicated }
             && report.members.allSatisfy { ![.suspect, .dead, .absent].contains($0.state) }
-    }
-}
-
-extension ClusterDocument: JSONWritable {
-    enum CodingKeys: String, CodingKey {
-        case status, name, id, view, members, ledgers, takeovers, recovered, lost, losses, warnings
-        case answeredBy = "answered_by"
-        case deadLetters = "dead_letters"
-        case outcomes
-        case queuedBytes = "queued_bytes"
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.status, status)
-            object.put(.name, name)
-            object.put(.id, id)
-            object.put(.answeredBy, answeredBy)
-            object.put(.view, view)
-            object.put(.members, members)
-            object.put(.ledgers, ledgers)
-            object.put(.takeovers, takeovers)
-            object.put(.recovered, recovered)
-            object.put(.lost, lost)
-            object.put(.losses, losses)
-            object.put(.deadLetters, deadLetters)
-            object.put(.outcomes, outcomes)
-            object.put(.queuedBytes, queuedBytes)
-            object.put(.warnings, warnings)
-        }
-    }
-}
-
-extension ClusterDocument.View: JSONWritable {
-    private enum CodingKeys: String, CodingKey { case number, digest, agree, voters, copies }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.number, number)
-            object.put(.digest, digest)
-            object.put(.agree, agree)
-            object.put(.voters, voters)
-            object.put(.copies, copies)
-        }
     }
 }
 

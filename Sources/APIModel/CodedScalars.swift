@@ -1,6 +1,8 @@
 public import ApusPrimitives
 
-extension TaskID: Decodable {
+extension TaskID: Codable {
+    public func encode(to encoder: any Encoder) throws { try description.encode(to: encoder) }
+
     public init(from decoder: any Decoder) throws {
         let container = try decoder.singleValueContainer()
         let text = try container.decode(String.self)
@@ -11,7 +13,9 @@ extension TaskID: Decodable {
     }
 }
 
-extension Timestamp: Decodable {
+extension Timestamp: Codable {
+    public func encode(to encoder: any Encoder) throws { try rfc3339.encode(to: encoder) }
+
     public init(from decoder: any Decoder) throws {
         let container = try decoder.singleValueContainer()
         let text = try container.decode(String.self)

@@ -2,7 +2,7 @@ public import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /health`.
-public struct HealthDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct HealthDocument: EncodedDocument {
     /// `healthy`, `degraded`, `draining` or `starting`.
     public var status: String
     public var node: String
@@ -16,9 +16,10 @@ public struct HealthDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var timestamp: Timestamp
 
     enum CodingKeys: String, CodingKey {
-        case status, node, members, workers, timestamp
+        case status, node, members, workers
         case pendingTasks = "pending_tasks"
         case completedTasks = "completed_tasks"
+        case timestamp
     }
 
     public init(_ health: NodeHealth) {
@@ -30,43 +31,22 @@ public struct HealthDocument: Hashable, Sendable, Decodable, JSONWritable {
         completedTasks = health.completedTasks
         timestamp = health.timestamp
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.status, status)
-            object.put(.node, node)
-            object.put(.members, members)
-            object.put(.workers, workers)
-            object.put(.pendingTasks, pendingTasks)
-            object.put(.completedTasks, completedTasks)
-            object.put(.timestamp, timestamp)
-        }
-    }
 }
 
 /// Answer of `GET /livez`, `GET /readyz`, `POST /api/cluster/drain` and `/leave`: one word, and who says it.
-public struct StatusDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct StatusDocument: EncodedDocument {
     /// `live`, `ready`, `draining` or `leaving`.
     public var status: String
     public var node: String
-
-    enum CodingKeys: String, CodingKey { case status, node }
 
     public init(status: String, node: String) {
         self.status = status
         self.node = node
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.status, status)
-            object.put(.node, node)
-        }
-    }
 }
 
 /// Answer of `PUT /api/nodes/NODE/log-level`.
-public struct LogLevelDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct LogLevelDocument: EncodedDocument {
     public var node: String
     public var level: String
     /// Seconds; nil: until the next change.
@@ -81,13 +61,5 @@ public struct LogLevelDocument: Hashable, Sendable, Decodable, JSONWritable {
         self.node = node.rawValue
         self.level = level
         self.time = time.map { Double($0.milliseconds) / 1000 }
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.node, node)
-            object.put(.level, level)
-            object.put(.time, time)
-        }
     }
 }

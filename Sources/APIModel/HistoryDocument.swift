@@ -2,8 +2,8 @@ public import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/history`: a number for each second, oldest first, and null where nothing is known.
-public struct HistoryDocument: Hashable, Sendable, Decodable {
-    public struct Node: Hashable, Sendable, Decodable {
+public struct HistoryDocument: EncodedDocument {
+    public struct Node: EncodedDocument {
         /// Tasks that ended in that second, and that were accepted.
         public var done: [UInt32?]
         public var failed: [UInt32?]
@@ -48,33 +48,5 @@ extension HistoryDocument.Node {
         ready = places.map { $0?.ready }
         running = places.map { $0?.running }
         oldest = places.map { $0.map { Double($0.oldest) / 10 } }
-    }
-}
-
-extension HistoryDocument: JSONWritable {
-    private enum CodingKeys: String, CodingKey { case from, step, nodes, missing }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.from, from)
-            object.put(.step, step)
-            object.put(.nodes, nodes)
-            object.put(.missing, missing)
-        }
-    }
-}
-
-extension HistoryDocument.Node: JSONWritable {
-    private enum CodingKeys: String, CodingKey { case done, failed, accepted, ready, running, oldest }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.done, done)
-            object.put(.failed, failed)
-            object.put(.accepted, accepted)
-            object.put(.ready, ready)
-            object.put(.running, running)
-            object.put(.oldest, oldest)
-        }
     }
 }

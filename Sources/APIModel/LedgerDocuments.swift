@@ -2,7 +2,7 @@ public import ApusPrimitives
 import ApusService
 
 /// One ledger in the answer of `GET /api/cluster`.
-public struct LedgerDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct LedgerDocument: EncodedDocument {
     public var id: UInt32
     public var term: UInt64
     public var primary: String
@@ -32,23 +32,10 @@ public struct LedgerDocument: Hashable, Sendable, Decodable, JSONWritable {
         isFullyReplicated = ledger.isFullyReplicated
         openTasks = ledger.openTasks
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.term, term)
-            object.put(.primary, primary)
-            object.put(.backups, backups)
-            object.put(.founder, founder)
-            object.put(.isAvailable, isAvailable)
-            object.put(.isFullyReplicated, isFullyReplicated)
-            object.put(.openTasks, openTasks)
-        }
-    }
 }
 
 /// A ledger that got a new primary since its old one was gone.
-public struct TakeoverDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct TakeoverDocument: EncodedDocument {
     public var ledger: UInt32
     public var term: UInt64
     public var from: String
@@ -68,11 +55,12 @@ public struct TakeoverDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var left: UInt64?
 
     enum CodingKeys: String, CodingKey {
-        case ledger, term, from, to, at, recovered, left
+        case ledger, term, from, to, at, recovered
         case lastHeard = "last_heard"
         case decidedAt = "decided_at"
         case wasRunning = "was_running"
         case firstStart = "first_start"
+        case left
     }
 
     public init(_ takeover: Takeover) {
@@ -88,26 +76,10 @@ public struct TakeoverDocument: Hashable, Sendable, Decodable, JSONWritable {
         firstStart = takeover.course?.firstStart
         left = takeover.course?.left
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.ledger, ledger)
-            object.put(.term, term)
-            object.put(.from, from)
-            object.put(.to, to)
-            object.put(.at, at)
-            object.put(.recovered, recovered)
-            object.put(.lastHeard, lastHeard)
-            object.put(.decidedAt, decidedAt)
-            object.put(.wasRunning, wasRunning)
-            object.put(.firstStart, firstStart)
-            object.put(.left, left)
-        }
-    }
 }
 
 /// A ledger of which no copy is left.
-public struct LossDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct LossDocument: EncodedDocument {
     public var ledger: UInt32
     public var primary: String
     /// Number of the view that gave it up.
@@ -115,21 +87,10 @@ public struct LossDocument: Hashable, Sendable, Decodable, JSONWritable {
     /// Open tasks as last heard of; nil if nobody knows.
     public var tasks: UInt64?
 
-    enum CodingKeys: String, CodingKey { case ledger, primary, view, tasks }
-
     init(_ loss: ClusterReport.Loss) {
         ledger = loss.ledger.rawValue
         primary = loss.primary.rawValue
         view = loss.view
         tasks = loss.tasks
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.ledger, ledger)
-            object.put(.primary, primary)
-            object.put(.view, view)
-            object.put(.tasks, tasks)
-        }
     }
 }

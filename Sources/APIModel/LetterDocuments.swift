@@ -2,7 +2,7 @@ public import ApusPrimitives
 public import ApusService
 
 /// Answer of `POST /api/dead-letters/retry` and `/purge`.
-public struct SweepDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct SweepDocument: EncodedDocument {
     /// `retried` or `purged`: what was done to them.
     public var action: String
     public var count: Int
@@ -13,8 +13,6 @@ public struct SweepDocument: Hashable, Sendable, Decodable, JSONWritable {
     /// Of the ids that were given: no dead letters, or not to be reached now. Nil: of a version without it.
     public var skipped: [TaskID]?
 
-    enum CodingKeys: String, CodingKey { case action, count, left, missing, skipped }
-
     public init(_ outcome: SweepOutcome, isPurge: Bool) {
         action = isPurge ? "purged" : "retried"
         count = outcome.done
@@ -22,20 +20,10 @@ public struct SweepDocument: Hashable, Sendable, Decodable, JSONWritable {
         missing = outcome.missing.map(\.rawValue)
         skipped = []
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.action, action)
-            object.put(.count, count)
-            object.put(.left, left)
-            object.put(.missing, missing)
-            object.put(.skipped, skipped ?? [])
-        }
-    }
 }
 
 /// The dead letters of a node, or of the cluster.
-public struct LettersDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct LettersDocument: EncodedDocument {
     public var count: UInt64
     /// About how many bytes they take.
     public var bytes: UInt64
@@ -44,27 +32,16 @@ public struct LettersDocument: Hashable, Sendable, Decodable, JSONWritable {
     /// Given up since their nodes' processes began, since there were too many, or they were too old.
     public var dropped: UInt64
 
-    enum CodingKeys: String, CodingKey { case count, bytes, oldest, dropped }
-
     init(_ letters: PeerStatus.Letters) {
         count = letters.count
         bytes = letters.bytes
         oldest = letters.oldest
         dropped = letters.dropped
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.count, count)
-            object.put(.bytes, bytes)
-            object.put(.oldest, oldest)
-            object.put(.dropped, dropped)
-        }
-    }
 }
 
 /// What has ended and is kept in the ledgers of the nodes, but for dead letters.
-public struct OutcomesDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct OutcomesDocument: EncodedDocument {
     public var count: UInt64
     /// About how many bytes they take.
     public var bytes: UInt64
@@ -72,19 +49,9 @@ public struct OutcomesDocument: Hashable, Sendable, Decodable, JSONWritable {
     /// processes began.
     public var cut: UInt64
 
-    enum CodingKeys: String, CodingKey { case count, bytes, cut }
-
     init(_ retention: PeerStatus.Retention) {
         count = retention.outcomes
         bytes = retention.outcomeBytes
         cut = retention.cut
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.count, count)
-            object.put(.bytes, bytes)
-            object.put(.cut, cut)
-        }
     }
 }

@@ -3,32 +3,22 @@ public import ApusService
 import ApusTaskLedger
 
 /// Answer of `GET /api/dead-letters/groups`: the largest groups first.
-public struct LetterGroupsDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct LetterGroupsDocument: EncodedDocument {
     public var groups: [LetterGroupDocument]
     /// Dead letters that were looked at, whether or not they fit.
     public var searched: Int
     /// Nodes that did not answer: their dead letters are in no group.
     public var missing: [String]
 
-    enum CodingKeys: String, CodingKey { case groups, searched, missing }
-
     public init(_ overview: LetterOverview) {
         groups = overview.groups.groups.prefix(Limits.toldGroups).map { LetterGroupDocument($0) }
         searched = overview.groups.searched
         missing = overview.missing.map(\.rawValue)
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.groups, groups)
-            object.put(.searched, searched)
-            object.put(.missing, missing)
-        }
-    }
 }
 
 /// Dead letters that failed alike.
-public struct LetterGroupDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct LetterGroupDocument: EncodedDocument {
     /// The type of their errors; nil: of many.
     public var error: String?
     /// With a `*` for each number, time, id and quotation; nil: they differ.
@@ -43,8 +33,9 @@ public struct LetterGroupDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var sample: TaskID
 
     enum CodingKeys: String, CodingKey {
-        case error, message, count, queues, newest, oldest, sample
+        case error, message, count, queues
         case taskTypes = "task_types"
+        case newest, oldest, sample
     }
 
     init(_ group: LetterGroup) {
@@ -56,19 +47,6 @@ public struct LetterGroupDocument: Hashable, Sendable, Decodable, JSONWritable {
         newest = group.newest
         oldest = group.oldest
         sample = group.sample
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.error, error)
-            object.put(.message, message)
-            object.put(.count, count)
-            object.put(.queues, queues)
-            object.put(.taskTypes, taskTypes)
-            object.put(.newest, newest)
-            object.put(.oldest, oldest)
-            object.put(.sample, sample)
-        }
     }
 }
 

@@ -2,8 +2,8 @@ public import ApusPrimitives
 import ApusService
 
 /// One member in the answer of `GET /api/cluster`.
-public struct MemberDocument: Hashable, Sendable, Decodable {
-    public struct Load: Hashable, Sendable, Decodable {
+public struct MemberDocument: EncodedDocument {
+    public struct Load: EncodedDocument {
         /// Tasks that could start now.
         public var ready: UInt32
         /// Tasks without an outcome.
@@ -23,13 +23,13 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
         }
     }
 
-    public struct View: Hashable, Sendable, Decodable {
+    public struct View: EncodedDocument {
         public var number: UInt64?
         public var digest: String?
     }
 
     /// Its link to the registry.
-    public struct Registry: Hashable, Sendable, Decodable {
+    public struct Registry: EncodedDocument {
         /// Nil: unknown, or no registry.
         public var isConnected: Bool?
         /// Outcomes that wait for it.
@@ -42,7 +42,7 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
     }
 
     /// Its journal, and the disk that it is on.
-    public struct Disk: Hashable, Sendable, Decodable {
+    public struct Disk: EncodedDocument {
         public var journalBytes: UInt64
         /// No room: it takes no new tasks.
         public var isFull: Bool
@@ -59,19 +59,19 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
         public var workBytes: UInt64?
 
         enum CodingKeys: String, CodingKey {
+            case journalBytes = "journal_bytes"
+            case isFull = "full"
             case sync
+            case lastSyncAgeSeconds = "last_sync_age_seconds"
+            case worstSyncSeconds = "worst_sync_seconds"
             case resultBytes = "result_bytes"
             case resultLimitBytes = "result_limit_bytes"
             case workBytes = "work_bytes"
-            case journalBytes = "journal_bytes"
-            case isFull = "full"
-            case lastSyncAgeSeconds = "last_sync_age_seconds"
-            case worstSyncSeconds = "worst_sync_seconds"
         }
     }
 
     /// How long the turns of its loop have taken since its process began: so long it answered nobody.
-    public struct Turns: Hashable, Sendable, Decodable {
+    public struct Turns: EncodedDocument {
         /// 99.9 % took no longer.
         public var usualSeconds: Double
         public var longestSeconds: Double
@@ -123,14 +123,15 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
     public var unready: String?
 
     enum CodingKeys: String, CodingKey {
-        case name, state, since, generation, incarnation, http, peer, gossip, slots, busy, load, completed, failed,
-            stolen
-        case view, registry, disk, turns, unready
-        case mayStart = "may_start"
-        case reachesMajority = "reaches_majority"
+        case name, state, since, generation, incarnation, http, peer, gossip, slots, busy, load, completed, failed
         case duplicatesDiscarded = "duplicates_discarded"
+        case stolen, view
         case isVoter = "voter"
         case dataAgeSeconds = "data_age_seconds"
+        case registry, disk, turns
+        case mayStart = "may_start"
+        case reachesMajority = "reaches_majority"
+        case unready
     }
 
     init(_ member: ClusterReport.MemberReport) {
@@ -162,38 +163,7 @@ public struct MemberDocument: Hashable, Sendable, Decodable {
     }
 }
 
-extension MemberDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.name, name)
-            object.put(.state, state)
-            object.put(.since, since)
-            object.put(.generation, generation)
-            object.put(.incarnation, incarnation)
-            object.put(.http, http)
-            object.put(.peer, peer)
-            object.put(.gossip, gossip)
-            object.put(.slots, slots)
-            object.put(.busy, busy)
-            object.put(.load, load)
-            object.put(.completed, completed)
-            object.put(.failed, failed)
-            object.put(.duplicatesDiscarded, duplicatesDiscarded)
-            object.put(.stolen, stolen)
-            object.put(.view, view)
-            object.put(.isVoter, isVoter)
-            object.put(.dataAgeSeconds, dataAgeSeconds)
-            object.put(.registry, registry)
-            object.put(.disk, disk)
-            object.put(.turns, turns)
-            object.put(.mayStart, mayStart)
-            object.put(.reachesMajority, reachesMajority)
-            object.put(.unready, unready)
-        }
-    }
-}
-
-extension MemberDocument.Load: JSONWritable {
+extension MemberDocument.Load {
     init(_ load: LoadDigest) {
         ready = load.ready
         open = load.open
@@ -202,40 +172,9 @@ extension MemberDocument.Load: JSONWritable {
         freeSlots = Int(load.freeSlots)
         isDraining = load.isDraining
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.ready, ready)
-            object.put(.open, open)
-            object.put(.headPriority, headPriority)
-            object.put(.oldestAgeSeconds, oldestAgeSeconds)
-            object.put(.freeSlots, freeSlots)
-            object.put(.isDraining, isDraining)
-        }
-    }
 }
 
-extension MemberDocument.View: JSONWritable {
-    private enum CodingKeys: String, CodingKey { case number, digest }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.number, number)
-            object.put(.digest, digest)
-        }
-    }
-}
-
-extension MemberDocument.Registry: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.isConnected, isConnected)
-            object.put(.unwrittenResults, unwrittenResults)
-        }
-    }
-}
-
-extension MemberDocument.Turns: JSONWritable {
+extension MemberDocument.Turns {
     init(_ turns: PeerStatus.Turns) {
         usualSeconds = Self.seconds(turns.usual)
         longestSeconds = Self.seconds(turns.longest)
@@ -244,18 +183,9 @@ extension MemberDocument.Turns: JSONWritable {
     }
 
     private static func seconds(_ duration: Duration) -> Double { Double(duration.nanoseconds / 1000) / 1_000_000 }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.usualSeconds, usualSeconds)
-            object.put(.longestSeconds, longestSeconds)
-            object.put(.usualWorkSeconds, usualWorkSeconds)
-            object.put(.longestWorkSeconds, longestWorkSeconds)
-        }
-    }
 }
 
-extension MemberDocument.Disk: JSONWritable {
+extension MemberDocument.Disk {
     init(_ disk: PeerStatus.Disk, _ files: PeerStatus.Files?) {
         journalBytes = disk.journalBytes
         isFull = disk.isFull
@@ -265,18 +195,5 @@ extension MemberDocument.Disk: JSONWritable {
         resultBytes = files?.bytes
         resultLimitBytes = files?.limit
         workBytes = disk.workBytes
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.journalBytes, journalBytes)
-            object.put(.isFull, isFull)
-            object.put(.sync, sync)
-            object.put(.lastSyncAgeSeconds, lastSyncAgeSeconds)
-            object.put(.worstSyncSeconds, worstSyncSeconds)
-            object.put(.resultBytes, resultBytes)
-            object.put(.resultLimitBytes, resultLimitBytes)
-            object.put(.workBytes, workBytes)
-        }
     }
 }

@@ -80,30 +80,19 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
 
 extension QueueDocument {
     /// What was measured in the last minute, or since the nodes began.
-    public struct Recent: Hashable, Sendable, Decodable, JSONWritable {
+    public struct Recent: EncodedDocument {
         /// Seconds; null: there were none.
-        public struct Times: Hashable, Sendable, Decodable, JSONWritable {
+        public struct Times: EncodedDocument {
             public var p50: Double?
             public var p95: Double?
             public var p99: Double?
             public var mean: Double?
-
-            enum CodingKeys: String, CodingKey { case p50, p95, p99, mean }
 
             init(_ sketch: DurationSketch) {
                 p50 = sketch.quantile(0.5)?.secondsValue
                 p95 = sketch.quantile(0.95)?.secondsValue
                 p99 = sketch.quantile(0.99)?.secondsValue
                 mean = sketch.mean?.secondsValue
-            }
-
-            public func write(to json: inout JSONWriter) {
-                json.object(CodingKeys.self) { object in
-                    object.put(.p50, p50)
-                    object.put(.p95, p95)
-                    object.put(.p99, p99)
-                    object.put(.mean, mean)
-                }
             }
         }
 
@@ -117,9 +106,10 @@ extension QueueDocument {
         public var run: Times
 
         enum CodingKeys: String, CodingKey {
-            case seconds, wait, run
+            case seconds
             case arrivalRate = "arrival_rate"
             case completionRate = "completion_rate"
+            case wait, run
         }
 
         init(_ statistics: QueueStatistics) {
@@ -129,21 +119,11 @@ extension QueueDocument {
             wait = Times(statistics.waits)
             run = Times(statistics.runs)
         }
-
-        public func write(to json: inout JSONWriter) {
-            json.object(CodingKeys.self) { object in
-                object.put(.seconds, seconds)
-                object.put(.arrivalRate, arrivalRate)
-                object.put(.completionRate, completionRate)
-                object.put(.wait, wait)
-                object.put(.run, run)
-            }
-        }
     }
 }
 
 /// What is set for a queue; null: as without the setting.
-public struct QueueSettingsDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct QueueSettingsDocument: EncodedDocument {
     public var isPaused: Bool
     /// Open tasks in the whole cluster.
     public var maxLength: Int?
@@ -161,12 +141,13 @@ public struct QueueSettingsDocument: Hashable, Sendable, Decodable, JSONWritable
     public var concurrency: Int?
 
     enum CodingKeys: String, CodingKey {
-        case retry, timeout, weight, concurrency
-        case rateLimit = "rate_limit"
         case isPaused = "paused"
         case maxLength = "max_length"
         case maxBytes = "max_bytes"
         case maxRetries = "max_retries"
+        case retry, timeout, weight
+        case rateLimit = "rate_limit"
+        case concurrency
     }
 
     public init(_ settings: QueueSettings) {
@@ -179,19 +160,5 @@ public struct QueueSettingsDocument: Hashable, Sendable, Decodable, JSONWritable
         weight = Int(settings.weight)
         rateLimit = settings.rate.map { Double($0) / 1000 }
         concurrency = settings.concurrency.map(Int.init)
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.isPaused, isPaused)
-            object.put(.maxLength, maxLength)
-            object.put(.maxBytes, maxBytes)
-            object.put(.maxRetries, maxRetries)
-            object.put(.retry, retry)
-            object.put(.timeout, timeout)
-            object.put(.weight, weight)
-            object.put(.rateLimit, rateLimit)
-            object.put(.concurrency, concurrency)
-        }
     }
 }

@@ -1,9 +1,9 @@
-public import ApusPrimitives
+import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/cluster/recovery` and `POST /api/cluster/recover`: what is missing of the cluster.
-public struct RecoveryDocument: Hashable, Sendable, Decodable {
-    public struct Ledger: Hashable, Sendable, Decodable {
+public struct RecoveryDocument: EncodedDocument {
+    public struct Ledger: EncodedDocument {
         public var id: UInt32
         /// The node that it was made for: its tasks were submitted there.
         public var founder: String
@@ -14,7 +14,7 @@ public struct RecoveryDocument: Hashable, Sendable, Decodable {
         public var living: [String]
     }
 
-    public struct MissingVoter: Hashable, Sendable, Decodable {
+    public struct MissingVoter: EncodedDocument {
         public var name: String
         /// The node is there, but not the disk that voted.
         public var hasOtherDisk: Bool
@@ -41,9 +41,9 @@ public struct RecoveryDocument: Hashable, Sendable, Decodable {
     public var forcedView: UInt64?
 
     enum CodingKeys: String, CodingKey {
-        case view, voters, majority
         case isNeeded = "needed"
         case answeredBy = "answered_by"
+        case view, voters, majority
         case missingVoters = "missing_voters"
         case lostLedgers = "lost_ledgers"
         case keptLedgers = "kept_ledgers"
@@ -63,49 +63,12 @@ public struct RecoveryDocument: Hashable, Sendable, Decodable {
     }
 }
 
-extension RecoveryDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.isNeeded, isNeeded)
-            object.put(.answeredBy, answeredBy)
-            object.put(.view, view)
-            object.put(.voters, voters)
-            object.put(.majority, majority)
-            object.put(.missingVoters, missingVoters)
-            object.put(.lostLedgers, lostLedgers)
-            object.put(.keptLedgers, keptLedgers)
-            object.put(.forcedView, forcedView)
-        }
-    }
-}
-
-extension RecoveryDocument.MissingVoter: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.name, name)
-            object.put(.hasOtherDisk, hasOtherDisk)
-        }
-    }
-}
-
-extension RecoveryDocument.Ledger: JSONWritable {
-    private enum CodingKeys: String, CodingKey { case id, founder, primary, replicas, living }
-
+extension RecoveryDocument.Ledger {
     init(_ ledger: RecoveryReport.Ledger) {
         id = ledger.id.rawValue
         founder = ledger.founder.rawValue
         primary = ledger.primary.rawValue
         replicas = ledger.replicas.map(\.rawValue)
         living = ledger.living.map(\.rawValue)
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.founder, founder)
-            object.put(.primary, primary)
-            object.put(.replicas, replicas)
-            object.put(.living, living)
-        }
     }
 }

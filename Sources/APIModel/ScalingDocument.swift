@@ -1,9 +1,9 @@
-public import ApusPrimitives
+import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/scaling`: what the tasks of the last minute want.
-public struct ScalingDocument: Hashable, Sendable, Decodable {
-    public struct Queue: Hashable, Sendable, Decodable {
+public struct ScalingDocument: EncodedDocument {
+    public struct Queue: EncodedDocument {
         public var name: String
         /// Tasks a second.
         public var arrivalRate: Double
@@ -14,9 +14,10 @@ public struct ScalingDocument: Hashable, Sendable, Decodable {
         public var slotsWanted: Double
 
         enum CodingKeys: String, CodingKey {
-            case name, ready, running
+            case name
             case arrivalRate = "arrival_rate"
             case runSeconds = "run_seconds"
+            case ready, running
             case slotsWanted = "slots_wanted"
         }
     }
@@ -30,9 +31,11 @@ public struct ScalingDocument: Hashable, Sendable, Decodable {
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
-        case slots, nodes, queues, missing
+        case slots
         case slotsWanted = "slots_wanted"
+        case nodes
         case nodesWanted = "nodes_wanted"
+        case queues, missing
     }
 
     public init(_ report: ScalingReport) {
@@ -46,31 +49,5 @@ public struct ScalingDocument: Hashable, Sendable, Decodable {
                 ready: queue.ready, running: queue.running, slotsWanted: queue.slotsWanted)
         }
         missing = report.missing.map(\.rawValue)
-    }
-}
-
-extension ScalingDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.slots, slots)
-            object.put(.slotsWanted, slotsWanted)
-            object.put(.nodes, nodes)
-            object.put(.nodesWanted, nodesWanted)
-            object.put(.queues, queues)
-            object.put(.missing, missing)
-        }
-    }
-}
-
-extension ScalingDocument.Queue: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.name, name)
-            object.put(.arrivalRate, arrivalRate)
-            object.put(.runSeconds, runSeconds)
-            object.put(.ready, ready)
-            object.put(.running, running)
-            object.put(.slotsWanted, slotsWanted)
-        }
     }
 }

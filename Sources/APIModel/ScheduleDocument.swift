@@ -16,7 +16,7 @@ public struct SchedulesDocument: Hashable, Sendable, Decodable, JSONWritable {
 
 /// Answer of `GET /api/schedules/{schedule}`. What can be set has the names and the form in which it is set.
 public struct ScheduleDocument: Hashable, Sendable, Decodable {
-    public struct Firing: Hashable, Sendable, Decodable {
+    public struct Firing: EncodedDocument {
         public var time: Timestamp
         /// `fired` or `left_out`.
         public var outcome: String
@@ -121,16 +121,6 @@ extension ScheduleDocument: JSONWritable {
             object.put(.recent, recent)
             object.put(.missed, missed ?? [])
             object.put(.problem, problem)
-        }
-    }
-}
-
-extension ScheduleDocument.Firing: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.time, time)
-            object.put(.outcome, outcome)
-            object.put(.taskID, taskID)
         }
     }
 }

@@ -3,8 +3,8 @@ public import ApusService
 import ApusTaskLedger
 
 /// Answer of `GET /api/tasks/{id}/events`: what has happened to a task, in order, as its ledger tells it.
-public struct EventsDocument: Hashable, Sendable, Decodable {
-    public struct Event: Hashable, Sendable, Decodable {
+public struct EventsDocument: EncodedDocument {
+    public struct Event: EncodedDocument {
         public var at: Timestamp
         /// `accepted`, `leased`, `started`, `attempt_failed`, `interrupted`, `cancel_requested`, `changed`, `retried`, `released`,
         /// `completed`, `failed`, `cancelled` or `expired`.
@@ -29,8 +29,6 @@ public struct EventsDocument: Hashable, Sendable, Decodable {
     /// Earlier attempts, changes and runs that are not kept any more.
     public var cut: Int
 
-    enum CodingKeys: String, CodingKey { case id, status, events, cut }
-
     public init(_ story: TaskStory) {
         id = story.task.id
         status = story.task.status.name
@@ -39,20 +37,7 @@ public struct EventsDocument: Hashable, Sendable, Decodable {
     }
 }
 
-extension EventsDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.status, status)
-            object.put(.events, events)
-            object.put(.cut, cut)
-        }
-    }
-}
-
-extension EventsDocument.Event: JSONWritable {
-    private enum CodingKeys: String, CodingKey { case at, event, node, run, attempt, term, priority, counts, error }
-
+extension EventsDocument.Event {
     init(_ transition: TaskTransition) {
         at = transition.at
         event = transition.kind.rawValue
@@ -66,24 +51,10 @@ extension EventsDocument.Event: JSONWritable {
             TaskDocument.Failure(type: $0.type, message: $0.message, isRetryable: $0.isRetryable)
         }
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.at, at)
-            object.put(.event, event)
-            object.put(.node, node)
-            object.put(.run, run)
-            object.put(.attempt, attempt)
-            object.put(.term, term)
-            object.put(.priority, priority)
-            object.put(.counts, counts)
-            object.put(.error, error)
-        }
-    }
 }
 
 /// Answer of `GET /api/tasks/{id}/why`: why a task does not run.
-public struct WhyDocument: Hashable, Sendable, Decodable {
+public struct WhyDocument: EncodedDocument {
     public var id: TaskID
     /// Nil: its owner cannot be asked.
     public var status: String?
@@ -120,20 +91,5 @@ public struct WhyDocument: Hashable, Sendable, Decodable {
         ahead = explanation.ahead
         until = explanation.until
         waitsFor = explanation.waitsFor
-    }
-}
-
-extension WhyDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.id, id)
-            object.put(.status, status)
-            object.put(.node, node)
-            object.put(.reason, reason)
-            object.put(.detail, detail)
-            object.put(.ahead, ahead)
-            object.put(.until, until)
-            object.put(.waitsFor, waitsFor)
-        }
     }
 }

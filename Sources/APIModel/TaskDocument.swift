@@ -5,7 +5,7 @@ import ApusTaskLedger
 /// Answer of `GET /api/tasks/{id}`. Every member is always there, null if it does not apply; in listings `payload` and
 /// `result` are left out, since a page of them could be a gigabyte.
 public struct TaskDocument: Hashable, Sendable, Decodable {
-    public struct Retry: Hashable, Sendable, Decodable {
+    public struct Retry: Hashable, Sendable, Codable {
         /// `exponential`, `linear`, `fixed` or `none`.
         public var backoff: String
         /// Seconds.
@@ -16,7 +16,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var jitter: Double
     }
 
-    public struct Failure: Hashable, Sendable, Decodable {
+    public struct Failure: Hashable, Sendable, Codable {
         public var type: String
         public var message: String
         public var isRetryable: Bool

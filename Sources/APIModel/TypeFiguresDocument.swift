@@ -1,4 +1,4 @@
-public import ApusPrimitives
+import ApusPrimitives
 
 /// What clients read of `GET /api/task-types`: the figures of each type.
 public struct TypeFiguresDocument: Hashable, Sendable, Decodable {
@@ -14,7 +14,7 @@ public struct TypeFiguresDocument: Hashable, Sendable, Decodable {
     enum CodingKeys: String, CodingKey { case types = "task_types" }
 
     /// What was measured in the last minute, or since the nodes began.
-    public struct Recent: Hashable, Sendable, Decodable, JSONWritable {
+    public struct Recent: EncodedDocument {
         public var seconds: Double
         /// Attempts a second.
         public var completionRate: Double
@@ -25,9 +25,10 @@ public struct TypeFiguresDocument: Hashable, Sendable, Decodable {
         public var run: QueueDocument.Recent.Times
 
         enum CodingKeys: String, CodingKey {
-            case seconds, wait, run
+            case seconds
             case completionRate = "completion_rate"
             case failureRate = "failure_rate"
+            case wait, run
         }
 
         init(_ figures: TypeFigures) {
@@ -36,16 +37,6 @@ public struct TypeFiguresDocument: Hashable, Sendable, Decodable {
             failureRate = seconds > 0 ? Double(figures.failed) / seconds : 0
             wait = QueueDocument.Recent.Times(figures.waits)
             run = QueueDocument.Recent.Times(figures.runs)
-        }
-
-        public func write(to json: inout JSONWriter) {
-            json.object(CodingKeys.self) { object in
-                object.put(.seconds, seconds)
-                object.put(.completionRate, completionRate)
-                object.put(.failureRate, failureRate)
-                object.put(.wait, wait)
-                object.put(.run, run)
-            }
         }
     }
 }

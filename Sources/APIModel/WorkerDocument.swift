@@ -2,16 +2,16 @@ public import ApusPrimitives
 public import ApusService
 
 /// A worker, as `GET /api/workers` tells it.
-public struct WorkerDocument: Hashable, Sendable, Decodable {
-    public struct Run: Hashable, Sendable, Decodable {
+public struct WorkerDocument: EncodedDocument {
+    public struct Run: EncodedDocument {
         public var taskID: TaskID
         public var taskType: String
         public var since: Timestamp
 
         enum CodingKeys: String, CodingKey {
-            case since
             case taskID = "task_id"
             case taskType = "task_type"
+            case since
         }
     }
 
@@ -38,6 +38,17 @@ public struct WorkerDocument: Hashable, Sendable, Decodable {
     /// Seconds since it was heard of.
     public var silence: Double?
 
+    enum CodingKeys: String, CodingKey {
+        case name, state, host
+        case process = "pid"
+        case app, library
+        case taskTypes = "task_types"
+        case queues, slots, busy, stuck
+        case isShared = "shared_name"
+        case running, node
+        case silence = "last_heard_age_seconds"
+    }
+
     public init(_ worker: WorkerSummary) {
         name = worker.name.rawValue
         state = worker.state.rawValue
@@ -54,45 +65,5 @@ public struct WorkerDocument: Hashable, Sendable, Decodable {
         running = worker.runs.map { Run(taskID: $0.task, taskType: $0.taskType, since: $0.since) }
         node = worker.node?.rawValue
         silence = worker.silence.map { Double($0.milliseconds) / 1000 }
-    }
-}
-
-extension WorkerDocument: JSONWritable {
-    enum CodingKeys: String, CodingKey {
-        case name, state, host, app, library, queues, slots, busy, stuck, running, node
-        case process = "pid"
-        case taskTypes = "task_types"
-        case isShared = "shared_name"
-        case silence = "last_heard_age_seconds"
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.name, name)
-            object.put(.state, state)
-            object.put(.host, host)
-            object.put(.process, process)
-            object.put(.app, app)
-            object.put(.library, library)
-            object.put(.taskTypes, taskTypes)
-            object.put(.queues, queues)
-            object.put(.slots, slots)
-            object.put(.busy, busy)
-            object.put(.stuck, stuck)
-            object.put(.isShared, isShared)
-            object.put(.running, running)
-            object.put(.node, node)
-            object.put(.silence, silence)
-        }
-    }
-}
-
-extension WorkerDocument.Run: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.taskID, taskID)
-            object.put(.taskType, taskType)
-            object.put(.since, since)
-        }
     }
 }

@@ -2,8 +2,8 @@ public import ApusPrimitives
 public import ApusService
 
 /// Answer of `GET /api/workers`: every slot of every node, and the workers of users.
-public struct WorkersDocument: Hashable, Sendable, Decodable {
-    public struct Node: Hashable, Sendable, Decodable {
+public struct WorkersDocument: EncodedDocument {
+    public struct Node: EncodedDocument {
         public var node: String
         /// False: the node did not answer, so `slots` is empty.
         public var isReachable: Bool
@@ -11,13 +11,14 @@ public struct WorkersDocument: Hashable, Sendable, Decodable {
         public var slots: [Slot]
 
         enum CodingKeys: String, CodingKey {
-            case node, slots
+            case node
             case isReachable = "reachable"
             case taskTypes = "task_types"
+            case slots
         }
     }
 
-    public struct Slot: Hashable, Sendable, Decodable {
+    public struct Slot: EncodedDocument {
         public var slot: Int
         public var isBusy: Bool
         /// Of what it runs; nil if it is free.
@@ -28,10 +29,11 @@ public struct WorkersDocument: Hashable, Sendable, Decodable {
         public var since: Timestamp?
 
         enum CodingKeys: String, CodingKey {
-            case slot, queue, owner, since
+            case slot
             case isBusy = "busy"
             case taskID = "task_id"
             case taskType = "task_type"
+            case queue, owner, since
         }
     }
 
@@ -54,31 +56,7 @@ public struct WorkersDocument: Hashable, Sendable, Decodable {
     }
 }
 
-extension WorkersDocument: JSONWritable {
-    enum CodingKeys: String, CodingKey { case slots, busy, nodes, workers }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.slots, slots)
-            object.put(.busy, busy)
-            object.put(.nodes, nodes)
-            object.put(.workers, workers)
-        }
-    }
-}
-
-extension WorkersDocument.Node: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.node, node)
-            object.put(.isReachable, isReachable)
-            object.put(.taskTypes, taskTypes)
-            object.put(.slots, slots)
-        }
-    }
-}
-
-extension WorkersDocument.Slot: JSONWritable {
+extension WorkersDocument.Slot {
     init(_ slot: NodeWorkers.Slot) {
         self.slot = slot.index
         isBusy = slot.task != nil
@@ -87,17 +65,5 @@ extension WorkersDocument.Slot: JSONWritable {
         queue = slot.queue
         owner = slot.owner?.rawValue
         since = slot.since
-    }
-
-    public func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            object.put(.slot, slot)
-            object.put(.isBusy, isBusy)
-            object.put(.taskID, taskID)
-            object.put(.taskType, taskType)
-            object.put(.queue, queue)
-            object.put(.owner, owner)
-            object.put(.since, since)
-        }
     }
 }

@@ -1,0 +1,68 @@
+public import ApusPrimitives
+
+/// A document whose writing the compiler derives, for answers that are not given for each task.
+///
+/// Its members are written in the order of its `CodingKeys`, or else of its properties, and nil as `null`.
+/// Each of them has to be `JSONWritable`.
+public protocol EncodedDocument: Hashable, Sendable, Codable, JSONWritable {}
+
+extension EncodedDocument {
+    public func write(to json: inout JSONWriter) {
+        let encoder = MemberEncoder()
+        do { try encode(to: encoder) } catch { notDerived() }
+        json.object(encoder.members)
+    }
+}
+
+/// Lists the members of one document. They write themselves, so it needs none of the other containers.
+private final class MemberEncoder: Encoder {
+    struct Value: JSONWritable {
+        let value: any JSONWritable
+
+        func write(to json: inout JSONWriter) { value.write(to: &json) }
+    }
+
+    var members: [(key: String, value: Value)] = []
+    var codingPath: [any CodingKey] { [] }
+    var userInfo: [CodingUserInfoKey: Any] { [:] }
+
+    func container<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> { .init(Members<Key>(encoder: self)) }
+    func unkeyedContainer() -> any UnkeyedEncodingContainer { notDerived() }
+    func singleValueContainer() -> any SingleValueEncodingContainer { notDerived() }
+}
+
+private struct Members<Key: CodingKey>: KeyedEncodingContainerProtocol {
+    let encoder: MemberEncoder
+    var codingPath: [any CodingKey] { [] }
+
+    private func put(_ key: Key, _ value: any JSONWritable) {
+        encoder.members.append((key.stringValue, MemberEncoder.Value(value: value)))
+    }
+
+    func encodeNil(forKey key: Key) { put(key, JSONValue.null) }
+
+    func encode<Value: Encodable>(_ value: Value, forKey key: Key) {
+        guard let value = value as? any JSONWritable else { preconditionFailure("\(Value.self) is not JSONWritable") }
+        put(key, value)
+    }
+
+    func encodeIfPresent<Value: Encodable>(_ value: Value?, forKey key: Key) {
+        if let value { encode(value, forKey: key) } else { encodeNil(forKey: key) }
+    }
+
+    // Scalars have requirements of their own, whose defaults leave nil out.
+    func encodeIfPresent(_ value: Bool?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: String?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: Double?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: Int?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: Int64?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: UInt32?, forKey key: Key) { put(key, value) }
+    func encodeIfPresent(_ value: UInt64?, forKey key: Key) { put(key, value) }
+
+    func nestedContainer<Inner>(keyedBy: Inner.Type, forKey: Key) -> KeyedEncodingContainer<Inner> { notDerived() }
+    func nestedUnkeyedContainer(forKey: Key) -> any UnkeyedEncodingContainer { notDerived() }
+    func superEncoder() -> any Encoder { notDerived() }
+    func superEncoder(forKey: Key) -> any Encoder { notDerived() }
+}
+
+private func notDerived() -> Never { preconditionFailure("an EncodedDocument is a struct without its own encode(to:)") }
