@@ -46,8 +46,10 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private var turnEnd = TurnEnd()
     /// By CLOCK_BOOTTIME; nil: it waits.
     private var turnBegan: Instant?
-    /// What the thread had worked by the end of the last turn. It waits without work.
-    private var workedBefore: Instant?
+    /// What the thread had worked when that was last read. It waits without work.
+    private var workedBefore = Instant.zero
+    /// How long the turns since then have lasted.
+    private var unmeasured = Duration.zero
     /// Only on the loop.
     public private(set) var turns = LoopTurns()
     /// By CLOCK_BOOTTIME.
@@ -325,13 +327,18 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         } else {
             uv_idle_stop(noWait)
         }
-        let worked = LoopClock.worked()
-        if let turnBegan, let workedBefore {
-            turns.add(lasted: LoopClock.boottime() - turnBegan, worked: worked - workedBefore)
-        }
-        workedBefore = worked
+        if let turnBegan { measureTurn(lasted: LoopClock.boottime() - turnBegan) }
         turnBegan = nil
         isNoted = false
+    }
+
+    /// The thread's clock takes a system call, so it is read once in a millisecond of turns. Work may seem longer by that much.
+    private func measureTurn(lasted: Duration) {
+        unmeasured += lasted
+        guard unmeasured >= .milliseconds(1) else { return turns.add(lasted: lasted, worked: lasted) }
+        let worked = LoopClock.worked()
+        turns.add(lasted: lasted, worked: min(lasted, worked - workedBefore))
+        (workedBefore, unmeasured) = (worked, .zero)
     }
 
     /// Runs on the loop. When everything is closed that is closed here, `uv_run` returns.

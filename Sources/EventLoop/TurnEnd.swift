@@ -4,8 +4,10 @@ public enum TurnPhase: Int, CaseIterable, Sendable {
     case decide
     /// Decisions are handed to the journal and to the links.
     case tell
-    /// Bytes leave for files and sockets.
-    case flush
+    /// Bytes leave for sockets. A backup has the longer way to its disk, so it hears first.
+    case send
+    /// Bytes leave for the disk.
+    case write
 }
 
 /// Jobs that wait for the end of a turn.

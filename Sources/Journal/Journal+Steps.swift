@@ -22,7 +22,7 @@ extension Journal {
     func flushSoon() {
         guard !isFlushDue, !isBusy else { return }
         isFlushDue = true
-        scheduler.execute(in: .flush) { [self] in flush() }
+        scheduler.execute(in: .write) { [self] in flush() }
     }
 
     func flush() {

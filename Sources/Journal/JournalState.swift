@@ -33,7 +33,7 @@ struct DiskState {
     var contentEnd: JournalPosition
 
     var present: Segment? { segments.last }
-    var presentName: String { SegmentName.of(present?.number ?? 0) }
+    private(set) var presentName: String
     var nextNumber: UInt64 { (present?.number ?? 0) + 1 }
     var bytes: Int { (segments + obsolete).reduce(0) { $0 + $1.bytes } }
     var end: JournalPosition {
@@ -44,6 +44,7 @@ struct DiskState {
     init(_ recovered: RecoveredJournal) {
         owner = recovered.identity
         segments = recovered.segments.filter { $0.number != recovered.prepared }
+        presentName = SegmentName.of(segments.last?.number ?? 0)
         prepared = recovered.prepared
         isExhausted = recovered.isLastOutdated
         // Recovery has synced it all. Whether room is left over from the last process is not known.
@@ -58,6 +59,7 @@ struct DiskState {
         guard let next = prepared else { preconditionFailure("A segment is prepared before it is used.") }
         precondition(!isUnsynced && !needsCut, "A segment is left when it is whole.")
         segments.append(Segment(number: next, bytes: SegmentHeader.bytes))
+        presentName = SegmentName.of(next)
         prepared = nil
         isReserved = true
         isExhausted = false

@@ -48,7 +48,9 @@ extension NodeContext {
     var chronicle: Chronicle { colleaguesOnLoop.chronicle }
 
     private var colleaguesOnLoop: Colleagues {
+        #if DEBUG
         loop.assertIsolated("Only on the loop: go there by `loop.run`.")
+        #endif
         return colleagues
     }
 }

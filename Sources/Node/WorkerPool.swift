@@ -60,6 +60,7 @@ actor WorkerPool {
     nonisolated var taskTypes: [String] { handlers.keys.sorted() }
     /// Types whose tasks can run in processes of their own.
     nonisolated let isolableTypes: Set<String>
+    nonisolated func serves(_ type: String) -> Bool { handlers[type] != nil }
     nonisolated func isBrief(_ spec: TaskSpec) -> Bool { handlers[spec.type]?.isBrief(spec) ?? false }
     var freeSlots: Int { isDraining ? 0 : holder.freeSlots }
     var running: [LeaseHolder.Running] { holder.running.compactMap { $0 } }

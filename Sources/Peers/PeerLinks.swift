@@ -331,7 +331,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     func flushLater(_ connection: Connection) {
         flushes.append(connection)
         guard flushes.count == 1 else { return }
-        scheduler.execute(in: .flush) { [self] in flush() }
+        scheduler.execute(in: .send) { [self] in flush() }
     }
 
     public func flush() {

@@ -48,7 +48,7 @@ public struct Bound: Hashable, Sendable {
 
 extension Collection {
     /// All elements, cut into parts that keep to `bound`.
-    public func parts(within bound: Bound, cost: (Element) -> Int) -> [SubSequence] {
+    @inlinable public func parts(within bound: Bound, cost: (Element) -> Int) -> [SubSequence] {
         var parts: [SubSequence] = []
         var rest = self[...]
         while !rest.isEmpty {
@@ -60,7 +60,7 @@ extension Collection {
     }
 
     /// The first part of them.
-    public func part(within bound: Bound, cost: (Element) -> Int) -> SubSequence {
+    @inlinable public func part(within bound: Bound, cost: (Element) -> Int) -> SubSequence {
         var room = bound.room
         return prefix { room.take(cost($0)) }
     }

@@ -1,7 +1,7 @@
 /// What was measured in the last minute, in parts: the oldest one goes as a new one begins.
 public struct LastMinute<Part: Sendable>: Sendable {
     private static var count: Int64 { 6 }
-    private static var part: Duration { Limits.meterWindow / Int(count) }
+    private static var part: Duration { .nanoseconds(Limits.meterWindow.nanoseconds / count) }
 
     /// When it was begun to measure.
     private let begin: Instant

@@ -3,13 +3,30 @@ extension Timestamp {
     public var rfc3339: String {
         let (days, ofDay) = milliseconds.flooredQuotientAndRemainder(86_400_000)
         let (year, month, day) = civil(fromDays: days)
-        func padded(_ value: Int64, _ width: Int) -> String {
-            let digits = String(value)
-            return String(repeating: "0", count: max(0, width - digits.utf8.count)) + digits
+        // Byte by byte, since each task is told with several. Any year has room.
+        return String(unsafeUninitializedCapacity: 40) { text in
+            var count = 0
+            func put(_ value: Int64, _ width: Int, _ sign: Unicode.Scalar) {
+                let start = count
+                var rest = value.magnitude
+                while rest > 0 || count - start < width {
+                    text[count] = UInt8(ascii: "0") + UInt8(rest % 10)
+                    (count, rest) = (count + 1, rest / 10)
+                }
+                for step in 0..<(count - start) / 2 { text.swapAt(start + step, count - 1 - step) }
+                text[count] = UInt8(ascii: sign)
+                count += 1
+            }
+            if year < 0 { put(0, 0, "-") }
+            put(year, 4, "-")
+            put(month, 2, "-")
+            put(day, 2, "T")
+            put(ofDay / 3_600_000, 2, ":")
+            put(ofDay / 60_000 % 60, 2, ":")
+            put(ofDay / 1000 % 60, 2, ".")
+            put(ofDay % 1000, 3, "Z")
+            return count
         }
-        let date = "\(padded(year, 4))-\(padded(month, 2))-\(padded(day, 2))"
-        let time = "\(padded(ofDay / 3_600_000, 2)):\(padded(ofDay / 60_000 % 60, 2)):\(padded(ofDay / 1000 % 60, 2))"
-        return "\(date)T\(time).\(padded(ofDay % 1000, 3))Z"
     }
 
     /// A date-time of RFC 3339, section 5.6, and nothing else: an offset is required, days exist in their month. A leap

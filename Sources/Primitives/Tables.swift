@@ -2,6 +2,8 @@
 ///
 /// Its entries stand in a line, the one that was set last at the end. So those that are too old stand first, and so does the one that
 /// has to go for room. No change looks at more than `Limits.tableStep` entries, however many there are.
+///
+/// It is inlinable, since each request between nodes goes through one.
 public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     public enum WhenFull: Sendable {
         /// The one that was set longest ago makes room.
@@ -10,28 +12,22 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         case refuse
     }
 
-    private struct Entry {
-        let key: Key
-        var value: Value
-        var setAt: Instant
-        var before: Int?
-        var after: Int?
-    }
+    @usableFromInline typealias Entry = (key: Key, value: Value, setAt: Instant, before: Int?, after: Int?)
 
     /// As the metrics have it: `lost_links`.
     public let name: String
     public let limit: Int
     /// An entry that has not been set for longer is none.
     public let age: Duration
-    private let whenFull: WhenFull
+    @usableFromInline let whenFull: WhenFull
     /// Entries that went, or were not taken, for lack of room.
-    private(set) var dropped: UInt64 = 0
+    @usableFromInline var dropped: UInt64 = 0
 
-    private var places: [Key: Int] = [:]  // Bound: `limit`.
-    private var entries: [Entry?] = []
-    private var free: [Int] = []
-    private var first: Int?
-    private var last: Int?
+    @usableFromInline var places: [Key: Int] = [:]  // Bound: `limit`.
+    @usableFromInline var entries: [Entry?] = []
+    @usableFromInline var free: [Int] = []
+    @usableFromInline var first: Int?
+    @usableFromInline var last: Int?
 
     public init(_ name: String, limit: Int, age: Duration, whenFull: WhenFull) {
         self.name = name
@@ -42,7 +38,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
 
     public var count: Int { places.count }
 
-    public func value(of key: Key, at now: Instant) -> Value? {
+    @inlinable public func value(of key: Key, at now: Instant) -> Value? {
         guard let place = places[key], let entry = entries[place], now - entry.setAt <= age else { return nil }
         return entry.value
     }
@@ -59,7 +55,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     }
 
     /// - Returns: false: it is full.
-    @discardableResult public mutating func set(_ key: Key, to value: Value, at now: Instant) -> Bool {
+    @discardableResult @inlinable public mutating func set(_ key: Key, to value: Value, at now: Instant) -> Bool {
         remove(key)
         expire(at: now)
         if places.count >= limit {
@@ -77,12 +73,12 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     }
 
     /// As if it were set again.
-    public mutating func renew(_ key: Key, at now: Instant) {
+    @inlinable public mutating func renew(_ key: Key, at now: Instant) {
         if let place = places[key], let entry = entries[place] { set(key, to: entry.value, at: now) }
     }
 
     /// It keeps its place in the line.
-    public mutating func change(_ key: Key, _ change: (inout Value) -> Void) {
+    @inlinable public mutating func change(_ key: Key, _ change: (inout Value) -> Void) {
         guard let place = places[key], var entry = entries[place] else { return }
         // Else the change would copy what is in it.
         entries[place] = nil
@@ -90,7 +86,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         entries[place] = entry
     }
 
-    @discardableResult public mutating func remove(_ key: Key) -> Value? {
+    @discardableResult @inlinable public mutating func remove(_ key: Key) -> Value? {
         guard let place = places.removeValue(forKey: key), let entry = entries[place] else { return nil }
         if let before = entry.before { entries[before]?.after = entry.after } else { first = entry.after }
         if let after = entry.after { entries[after]?.before = entry.before } else { last = entry.before }
@@ -100,7 +96,7 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     }
 
     /// Removes some of those that are too old.
-    public mutating func expire(at now: Instant) {
+    @inlinable public mutating func expire(at now: Instant) {
         for _ in 0..<Limits.tableStep {
             guard let first, let oldest = entries[first], now - oldest.setAt > age else { return }
             remove(oldest.key)
@@ -142,7 +138,7 @@ public struct TableFigure: Hashable, Sendable {
 
 extension Limits {
     /// Entries of a table that one call goes through.
-    static let tableStep = 200
+    @usableFromInline static let tableStep = 200
     /// Percent of a table from which on people are warned.
     static let tightTableShare = 80
 }

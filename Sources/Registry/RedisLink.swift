@@ -102,7 +102,7 @@ final class RedisLink: @unchecked Sendable {
         guard result == REDIS_OK else { return fail("cannot queue a command") }
         guard !isFlushDue else { return }
         isFlushDue = true
-        loop.execute(in: .flush) { [weak self] in
+        loop.execute(in: .send) { [weak self] in
             self?.isFlushDue = false
             self?.flush()
         }

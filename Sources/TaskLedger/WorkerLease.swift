@@ -23,11 +23,13 @@ extension WorkerLease: LosslessStringConvertible {
     }
 
     public init?(_ text: String) {
-        let parts = text.split(separator: ".", maxSplits: 6, omittingEmptySubsequences: false)
-        guard parts.count == 7, let id = TaskID(String(parts[0])), let ledger = UInt32(parts[1]),
+        let parts = text.utf8.split(separator: UInt8(ascii: "."), maxSplits: 6, omittingEmptySubsequences: false).map {
+            String(Substring($0))
+        }
+        guard parts.count == 7, let id = TaskID(parts[0]), let ledger = UInt32(parts[1]),
             let run = UInt32(parts[2]), let term = UInt64(parts[3]), (1...1 << 62).contains(term),
             let number = UInt32(parts[4]), let generation = UInt64(parts[5], radix: 16),
-            let name = NodeName(String(parts[6]))
+            let name = NodeName(parts[6])
         else { return nil }
         attempt = AttemptID(
             ledger: LedgerID(ledger), id: id, token: Token(run: run, term: Term(term), attempt: number))

@@ -8,8 +8,8 @@ struct TurnEndTests {
             loop.execute {
                 for phase in TurnPhase.allCases.reversed() { loop.execute(in: phase) { ran.append(phase) } }
             }
-            let phases = try await ran.wait(count: 3)
-            #expect(phases == [.decide, .tell, .flush])
+            let phases = try await ran.wait(count: 4)
+            #expect(phases == [.decide, .tell, .send, .write])
         }
     }
 
@@ -24,7 +24,7 @@ struct TurnEndTests {
                 if let phase { loop.execute(in: phase, work) } else { loop.execute(work) }
             }
             loop.execute {
-                loop.execute(in: .flush) { writes.append(true) }
+                loop.execute(in: .write) { writes.append(true) }
                 work()
             }
             try await writes.wait(count: 1)
@@ -34,7 +34,7 @@ struct TurnEndTests {
     @Test func whatIsAskedForDuringAShutdownRuns() async throws {
         let writes = Record<Bool>()
         try await withLoop { loop in
-            _ = try await loop.run { loop.addShutdownHook { loop.execute(in: .flush) { writes.append(true) } } }
+            _ = try await loop.run { loop.addShutdownHook { loop.execute(in: .write) { writes.append(true) } } }
         }
         #expect(writes.values == [true])
     }

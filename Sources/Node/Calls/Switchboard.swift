@@ -40,7 +40,7 @@ final class Switchboard: PeerDelegate {
         return switch row.speaker {
         case .anybody: true
         case .acquaintances: node.views.lists(peer) || isAcquainted(with: peer)
-        case .members: node.view == nil ? isAcquainted(with: peer) : node.views.lists(peer)
+        case .members: node.views.lists(peer) || node.view == nil && isAcquainted(with: peer)
         }
     }
 

@@ -19,6 +19,7 @@ final class NodeService: ClusterService {
     // MARK: Submission
 
     func take(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
+        if specs.allSatisfy(isPlain) { return specs.isEmpty ? [] : await accept(specs) }
         let wanted = Set(specs.map(\.type))
         let known = await taskTypes(for: wanted)
         let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
@@ -33,6 +34,12 @@ final class NodeService: ClusterService {
         return merged(
             fit.isEmpty ? [] : await accept(fit), refusals.compactMap { $0.map { .refused($0) } },
             isFirst: refusals.map { $0 == nil })
+    }
+
+    /// Whether nothing has to be looked up before it is accepted, as for most tasks.
+    private func isPlain(_ spec: TaskSpec) -> Bool {
+        spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.type.hasPrefix(TaskSpec.reservedTypes)
+            && (actors.workers.serves(spec.type) || node.taskTypesOfWorkers.contains(spec.type))
     }
 
     /// The outcomes of two parts of a submission, in the order of the whole.

@@ -194,7 +194,7 @@ final class OutcomeWriter: @unchecked Sendable {
 extension Limits {
     /// Outcomes that are written together, and how long the first of them waits for the others.
     static let gatheredOutcomes = 64
-    static let gatheringTime = Duration.milliseconds(5)
+    static let gatheringTime = Duration.milliseconds(20)
     /// Results on their way to the registry at a time.
     static let registryWrites = 256
 }

@@ -85,7 +85,7 @@ public struct JSONWriter: Sendable {
                 start = index + 1
                 escape(byte)
             }
-            buffer.append(contentsOf: utf8[start...])
+            buffer.append(contentsOf: UnsafeBufferPointer(rebasing: utf8[start...]))
         }
         buffer.append(UInt8(ascii: "\""))
     }
@@ -125,10 +125,10 @@ public struct JSONObjectWriter<Key: CodingKey> {
     }
 
     @inlinable mutating func begin(_ key: Key) {
-        if !isFirst { json.raw(",".utf8) }
+        if !isFirst { json.buffer.append(UInt8(ascii: ",")) }
         isFirst = false
         json.string(key.stringValue)
-        json.raw(":".utf8)
+        json.buffer.append(UInt8(ascii: ":"))
     }
 }
 
