@@ -73,7 +73,8 @@ public struct PayloadTemplate: Sendable {
                         if byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") {
                             output.append(UInt8(ascii: "\\"))
                         }
-                        output.append(byte)
+                        // A value may be spelled over several lines, and a text may not.
+                        output.append(max(byte, UInt8(ascii: " ")))
                     }
                 }
             }

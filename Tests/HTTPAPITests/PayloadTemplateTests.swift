@@ -35,4 +35,9 @@ import Testing
     @Test func placesAreNamed() {
         #expect(PayloadTemplate(Array(#"{"a": "{{x.y}} {{ z }}"}"#.utf8)).paths == ["x.y", "z"])
     }
+
+    @Test func aValueOfSeveralLinesFitsIntoAText() {
+        let filled = PayloadTemplate(Array(#""x{{a}}""#.utf8)).filled(upTo: 100) { _ in Array("[1,\n2]".utf8)[...] }
+        #expect(filled == Array(#""x[1, 2]""#.utf8))
+    }
 }

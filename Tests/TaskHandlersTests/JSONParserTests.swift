@@ -49,4 +49,11 @@ import Testing
         guard case .object(let members) = value else { return }
         #expect(members.count == 2)
     }
+
+    @Test(arguments: [
+        ("\u{FEFF} [1, 2]\r\n", "[1, 2]"), (#"{"a":1,"b":1e999}"#, #"{"a":1,"b":1e999}"#), ("1 2", #""1 2""#),
+    ])
+    func anAnswerBecomesAResultThatFitsIntoADocument(answer: String, result: String) {
+        #expect(JSONParser.result(of: Array(answer.utf8)) == Array(result.utf8))
+    }
 }

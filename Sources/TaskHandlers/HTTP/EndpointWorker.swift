@@ -159,8 +159,7 @@ public actor EndpointWorker {
                     isRetryable: false)
             }
             if answer.body.isEmpty { return Array("null".utf8) }
-            return JSONParser.isDocument(answer.body)
-                ? answer.body : JSONValue.string(String(decoding: answer.body, as: UTF8.self)).bytes
+            return JSONParser.result(of: answer.body)
         default:
             let text = String(decoding: answer.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
             throw HandlerError(

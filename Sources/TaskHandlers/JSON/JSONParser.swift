@@ -31,11 +31,19 @@ struct JSONParser {
         }
     }
 
-    /// Whether it can be handed on as it is.
-    static func isDocument(_ bytes: [UInt8]) -> Bool {
+    /// What a program or a server has answered, as a result: JSON as it is spelled, anything else as a text.
+    ///
+    /// Blanks around JSON go, and so does a byte-order mark, which no document may have in its middle.
+    static func result(of bytes: [UInt8]) -> [UInt8] {
         var parser = JSONParser(bytes)
         parser.isVerbatim = true
-        return (try? parser.document()) != nil  // Dropped: the answer is that it is none.
+        parser.reader.skipWhitespace()
+        let start = parser.reader.position
+        // Dropped: it is a text then.
+        guard (try? parser.document()) != nil, let last = bytes.lastIndex(where: { $0 > 0x20 }) else {
+            return JSONValue.string(String(decoding: bytes, as: UTF8.self)).bytes
+        }
+        return Array(bytes[start...last])
     }
 
     /// The members of a document that is an object, as they are spelled.
@@ -119,7 +127,7 @@ struct JSONParser {
             }
             if depth == 0, name == parser.handedOn { parser.isVerbatim = true }
             members.append(JSONValue.Member(name, try parser.value(depth: depth + 1)))
-            if depth == 0 { parser.isVerbatim = false }
+            if depth == 0, name == parser.handedOn { parser.isVerbatim = false }
         }
         return members
     }

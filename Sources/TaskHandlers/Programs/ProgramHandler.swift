@@ -94,9 +94,7 @@ struct ProgramHandler: TaskHandler {
 
     private func result(of end: ChildProgram.End, _ name: String) throws -> [UInt8] {
         guard end.status != 0 else {
-            let text = String(decoding: end.output, as: UTF8.self)
-            let trimmed = text.trimmingCharacters(in: .whitespacesAndNewlines)
-            return JSONParser.isDocument(end.output) ? Array(trimmed.utf8) : JSONValue.string(text).bytes
+            return JSONParser.result(of: end.output)
         }
         try Task.checkCancellation()
         let signal = end.status & 0x7F
