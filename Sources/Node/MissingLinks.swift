@@ -12,6 +12,9 @@ final class MissingLinks: Sendable {
 
     private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: members.
 
+    /// What a complaint begins with.
+    static func words(from one: NodeName, to other: NodeName) -> String { "\(one) has had no link to \(other) since " }
+
     func closed(to name: NodeName) { gaps.withLock { $0[name] = nil } }
 
     func opened(to name: NodeName, _ reason: LinkEnd, at now: Instant) {
@@ -23,6 +26,16 @@ final class MissingLinks: Sendable {
     }
 
     func gap(to name: NodeName) -> Gap? { gaps.withLock { $0[name] } }
+}
+
+extension NodeService {
+    /// What the owner of a task says of its link to the executor; nil: nothing is wrong with it.
+    func missingLink(from owner: NodeName, to executor: NodeName?) async -> String? {
+        guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
+        let answer = await node.call(.status, (), at: owner, within: Limits.statusPatience)
+        let status = node.value(of: answer, at: .question, "why a task waits is not told in full")
+        return status?.complaints.first { $0.hasPrefix(MissingLinks.words(from: owner, to: executor)) }
+    }
 }
 
 extension LocalQueue {
@@ -40,7 +53,7 @@ extension LocalQueue {
     var linkComplaints: [String] {
         missingLinks.map { profile, name, gap in
             let since = Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - gap.since).milliseconds)
-            return "\(node.name) has had no link to \(name) since \(since.rfc3339), though gossip hears of it: "
+            return MissingLinks.words(from: node.name, to: name) + "\(since.rfc3339), though gossip hears of it: "
                 + "\(gap.reason.sentence). What the two have to tell each other goes by way of others, or waits: "
                 + (gap.reason.cure
                     ?? "let \(node.name) connect to \(profile.peer) over TCP, and \(name) to \(node.name)")

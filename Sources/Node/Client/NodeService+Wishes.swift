@@ -109,7 +109,8 @@ extension NodeService {
             let told = task.deliveryID.map { "; \(task.spec.callbackURL ?? "") is told by task \($0)" } ?? ""
             return Explanation(reason: .ended, detail: "it is \(task.status.name): it does not run any more\(told)")
         case .runs:
-            return Explanation(reason: .running, detail: "it runs at \(task.worker?.rawValue ?? "some node")")
+            let cut = await missingLink(from: owner, to: task.worker).map { "; \($0)" } ?? ""
+            return Explanation(reason: .running, detail: "it runs at \(task.worker?.rawValue ?? "some node")\(cut)")
         case .granted:
             return Explanation(
                 reason: .granted,

@@ -30,6 +30,27 @@ import Testing
         return series?.first.flatMap { if case .number(let number) = $0.value { number } else { nil } }
     }
 
+    @Test func whyATaskHasNotEndedNamesALinkThatIsCut() throws {
+        let colony = Colony(WorldSettings(seed: 21, nodes: 3))
+        let world = colony.world
+        #expect(colony.untilWhole())
+        colony.submit(12, to: 0, HandlerScript(milliseconds: 60_000))
+        world.run(for: .seconds(1))
+        var path = PathSettings()
+        path.passesDatagrams = true
+        for (from, to) in [(0, 1), (1, 0)] {
+            world.network.setPath(from: from, to: to, path)
+            world.network.cut(from: from, to: to)
+        }
+        world.network.resetConnections(between: 0, and: 1)
+        world.run(for: .seconds(15))
+        for executor in [1, 2] {
+            let id = try #require(world.observations.runs.first { $0.node == executor }).task
+            let detail = Self.ask(colony, at: 2) { (try? await $0.story(of: id))?.explanation.detail ?? "" }
+            #expect(detail?.contains("has had no link to") == (executor == 1), "\(detail ?? "")")
+        }
+    }
+
     /// A Redis that is full answers, and is of no use.
     @Test func writesThatTheRegistryRefusesAreToldInItsOwnWords() throws {
         var settings = WorldSettings(seed: 61, nodes: 3)
