@@ -21,7 +21,7 @@ public struct CancelledDocument: EncodedDocument {
         case missing
     }
 
-    public init(_ outcome: RecallOutcome, isTrial: Bool) {
+    public init(_ outcome: CancelAllOutcome, isTrial: Bool) {
         self.isTrial = isTrial
         cancelled = outcome.cancelled
         stopping = outcome.requested

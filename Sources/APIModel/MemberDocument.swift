@@ -175,7 +175,7 @@ extension MemberDocument.Load {
 }
 
 extension MemberDocument.Turns {
-    init(_ turns: PeerStatus.Turns) {
+    init(_ turns: NodeStatus.Turns) {
         usualSeconds = Self.seconds(turns.usual)
         longestSeconds = Self.seconds(turns.longest)
         usualWorkSeconds = Self.seconds(turns.usualWork)
@@ -186,7 +186,7 @@ extension MemberDocument.Turns {
 }
 
 extension MemberDocument.Disk {
-    init(_ disk: PeerStatus.Disk, _ files: PeerStatus.Files?) {
+    init(_ disk: NodeStatus.Disk, _ files: NodeStatus.Files?) {
         journalBytes = disk.journalBytes
         isFull = disk.isFull
         sync = disk.sync

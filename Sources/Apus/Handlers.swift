@@ -116,7 +116,7 @@ public struct TaskContext: Sendable {
     public let client: Client
     /// What an earlier attempt has saved: JSON; empty: nothing.
     let checkpoint: Data
-    let voice: Voice
+    let voice: ProgressReporter
     /// Its place among the tasks that came together, and how many those are; nil: more may come, so a chunk waits for them.
     let company: (place: Int, count: Int)?
     let ending: Flag

@@ -46,7 +46,7 @@ public struct Worker: Sendable {
     ///
     /// - Throws: `Refused` if the cluster does not take it: for the name of a type, say.
     public func run() async throws {
-        let shifts = parts.map { Shift(of: $0) }
+        let shifts = parts.map { WorkerSession(of: $0) }
         // What it has is finished by a task that is not cancelled.
         let work = Task { try await Self.work(shifts) }
         try await withTaskCancellationHandler {
@@ -70,7 +70,7 @@ public struct Worker: Sendable {
     }
 
     /// Until all have ended. If one fails the others end in good order.
-    private static func work(_ shifts: [Shift]) async throws {
+    private static func work(_ shifts: [WorkerSession]) async throws {
         let failure = await withTaskGroup(of: (any Error)?.self) { group in
             for shift in shifts {
                 group.addTask {

@@ -72,7 +72,7 @@ struct SegmentScan {
                     var records = GroupCodec.Records(of: group, at: end)
                     while try records.next(in: file) != nil {}
                 }
-                take(group)
+                receive(group)
             } catch {
                 flaw = error
                 if let header = error.header { note(header.durable) }
@@ -81,7 +81,7 @@ struct SegmentScan {
         }
     }
 
-    private mutating func take(_ group: GroupCodec.Header) {
+    private mutating func receive(_ group: GroupCodec.Header) {
         note(group.durable)
         let next = group.end(from: end)
         switch group.kind {

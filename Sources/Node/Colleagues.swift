@@ -6,21 +6,21 @@ import ApusEventLoop
 final class Colleagues: Sendable {
     let membership: MembershipActor
     let views: ViewKeeper
-    let queue: LocalQueue
+    let queue: OwnedQueue
     let replicas: Replicas
     let ledgers: LedgerKeeper
     let fence: PermitKeeper
-    let workers: WorkerPool
-    let archive: RegistryLink
+    let slots: SlotPool
+    let registry: RegistryLink
     let results: ResultStore
-    let desk: WorkerDesk
-    let chronicle: Chronicle
+    let desk: WorkerRequests
+    let activity: ActivityLog
     let node: NodeCore
 
     init(
-        membership: MembershipActor, views: ViewKeeper, queue: LocalQueue, replicas: Replicas, ledgers: LedgerKeeper,
-        fence: PermitKeeper, workers: WorkerPool, archive: RegistryLink, results: ResultStore, desk: WorkerDesk,
-        chronicle: Chronicle, node: NodeCore
+        membership: MembershipActor, views: ViewKeeper, queue: OwnedQueue, replicas: Replicas, ledgers: LedgerKeeper,
+        fence: PermitKeeper, slots: SlotPool, registry: RegistryLink, results: ResultStore, desk: WorkerRequests,
+        activity: ActivityLog, node: NodeCore
     ) {
         self.membership = membership
         self.views = views
@@ -28,11 +28,11 @@ final class Colleagues: Sendable {
         self.replicas = replicas
         self.ledgers = ledgers
         self.fence = fence
-        self.workers = workers
-        self.archive = archive
+        self.slots = slots
+        self.registry = registry
         self.results = results
         self.desk = desk
-        self.chronicle = chronicle
+        self.activity = activity
         self.node = node
     }
 }
@@ -44,8 +44,8 @@ extension NodeContext {
     var ledgers: LedgerKeeper { colleaguesOnLoop.ledgers }
     var replicas: Replicas { colleaguesOnLoop.replicas }
     var results: ResultStore { colleaguesOnLoop.results }
-    var outcomes: OutcomeWriter { colleaguesOnLoop.archive.outcomes }
-    var chronicle: Chronicle { colleaguesOnLoop.chronicle }
+    var outcomes: OutcomeWriter { colleaguesOnLoop.registry.outcomes }
+    var activity: ActivityLog { colleaguesOnLoop.activity }
 
     private var colleaguesOnLoop: Colleagues {
         #if DEBUG

@@ -145,7 +145,7 @@ actor MembershipActor {
                 metadata: ["member": "\(record.id)", "was": "\(was.map { "\($0)" } ?? "unknown")"])
             node.views.membershipChanged()
         case .loadChanged(let id, let load, let viewNumber):
-            node.colleagues.workers.onLoop { $0.learn(load, of: id) }
+            node.colleagues.slots.onLoop { $0.learn(load, of: id) }
             if load.isDraining {
                 version += 1
                 node.fence.stopped([id])

@@ -38,7 +38,7 @@ extension NodeService {
     }
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     /// Living members without a link for longer than it takes to make one: gossip hears of them, so they are not gone.
     var missingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
         node.colleagues.membership.onLoop { $0.members }.compactMap { record in

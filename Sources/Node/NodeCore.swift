@@ -44,14 +44,14 @@ package final class NodeCore: Sendable {
         context.colleagues = Colleagues(
             membership: MembershipActor(context, known: stored.record.view, seed: random.next()),
             views: ViewKeeper(context, record: stored.record, former: stored.former, seed: random.next()),
-            queue: LocalQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
+            queue: OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
             replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
             ledgers: LedgerKeeper(context, recovered: stored.journal),
             fence: PermitKeeper(context, known: stored.record.view),
-            workers: WorkerPool(context, handlers: handlers, seed: random.next()),
-            archive: RegistryLink(context, candidate: ClusterID(high: random.next(), low: random.next())),
+            slots: SlotPool(context, handlers: handlers, seed: random.next()),
+            registry: RegistryLink(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
-            desk: WorkerDesk(context, types: stored.workerTypes), chronicle: Chronicle(context), node: self)
+            desk: WorkerRequests(context, types: stored.workerTypes), activity: ActivityLog(context), node: self)
     }
 
     package var service: any ClusterService { NodeService(context) }
@@ -78,11 +78,11 @@ package final class NodeCore: Sendable {
             context.views.start()
             context.fence.start()
             actors.queue.onLoop { $0.start() }
-            actors.workers.onLoop { $0.start() }
-            actors.archive.onLoop { $0.start() }
+            actors.slots.onLoop { $0.start() }
+            actors.registry.onLoop { $0.start() }
             context.results.start()
             actors.desk.onLoop { $0.start() }
-            context.chronicle.start()
+            context.activity.start()
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
     }
@@ -101,17 +101,17 @@ package final class NodeCore: Sendable {
         let deadline = context.now + limit
         await onLoop {
             actors.queue.onLoop { $0.drain() }
-            actors.workers.onLoop { $0.drain() }
+            actors.slots.onLoop { $0.drain() }
         }
         // Twice in a row: a voter that had not heard of the drain may just be giving this node a new ledger.
         var done = 0
         while done < 2, context.now < deadline {
             let isDone = await onLoop { [context] in
                 // Without anybody to commit with, outcomes cannot be settled: nothing is left to wait for but the handlers.
-                let isSettled = actors.workers.onLoop {
+                let isSettled = actors.slots.onLoop {
                     $0.isIdle || !$0.isBusy && !context.views.hasCompany
                 }
-                return isSettled && !context.views.isNeeded && actors.archive.onLoop { $0.isIdle }
+                return isSettled && !context.views.isNeeded && actors.registry.onLoop { $0.isIdle }
                     && (context.results.count == 0 || !context.views.hasCompany)
             }
             done = isDone ? done + 1 : 0
@@ -128,11 +128,11 @@ package final class NodeCore: Sendable {
     package func stop() async {
         let actors = context.colleagues
         await onLoop { [context] in
-            actors.archive.onLoop { $0.stop() }
+            actors.registry.onLoop { $0.stop() }
             context.results.stop()
             actors.desk.onLoop { $0.stop() }
-            context.chronicle.stop()
-            actors.workers.onLoop { $0.stop() }
+            context.activity.stop()
+            actors.slots.onLoop { $0.stop() }
             context.fence.stop()
             actors.queue.onLoop { $0.stop() }
             context.views.stop()

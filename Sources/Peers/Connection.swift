@@ -203,7 +203,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         setFrameLimit()
         do throws(Violation) {
             while state != .ended, let envelope = try parser.next() {
-                try take(envelope)
+                try receive(envelope)
                 links.deliver()
                 budget -= 1
                 guard budget == 0 else { continue }
@@ -220,7 +220,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    private func take(_ envelope: Envelope) throws(Violation) {
+    private func receive(_ envelope: Envelope) throws(Violation) {
         switch (state, role, envelope.kind) {
         case (.greeting, _, .hello): try greeted(envelope.frame.body)
         case (.open, _, .goodbye): close(.goodbye)

@@ -86,13 +86,13 @@ final class MemberReader: @unchecked Sendable {
                 guard case .array(let values) = answer, values.count == page.count else {
                     return completion(.failure(.malformed("Redis answered MGET with \(answer.kind)")))
                 }
-                for (name, value) in zip(page, values) { take(value, of: name) }
+                for (name, value) in zip(page, values) { receive(value, of: name) }
                 readPage(at: start + Self.page)
             }
         }
     }
 
-    private func take(_ value: RedisValue, of name: NodeName) {
+    private func receive(_ value: RedisValue, of name: NodeName) {
         switch value {
         case .bytes(let bytes):
             guard let member = MemberEntry.decode(bytes, name: name) else { return listing.malformed += 1 }

@@ -30,14 +30,14 @@ public protocol ClusterService: Sendable {
     func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome
 
     /// Cancels all open tasks that fit, but for workflows; or only counts them. `limit` does not matter.
-    func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> RecallOutcome
+    func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> CancelAllOutcome
 
     /// Changes a task that waits, or runs one that has ended again, or forgets a dead letter.
-    func carryOut(_ wish: TaskWish, for id: TaskID) async throws(Untold) -> WishOutcome
+    func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome
     /// Runs dead letters of the whole cluster again, or forgets them.
-    func sweepLetters(_ sweep: LetterSweep) async -> SweepOutcome
+    func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome
     /// The dead letters that fit, by what they have in common.
-    func letterGroups(_ query: TaskQuery) async -> LetterOverview
+    func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview
     /// What has happened to a task, and why it does not run.
     func story(of id: TaskID) async throws(Untold) -> TaskStory
 

@@ -97,12 +97,12 @@ public struct ClusterReport: Sendable, Hashable {
         /// Age of what is told about it.
         public var dataAge: Duration
         /// What it says of itself; nil: it did not answer.
-        public var status: PeerStatus?
+        public var status: NodeStatus?
 
         public init(
             name: NodeName, state: MemberState, since: Timestamp, generation: Generation, incarnation: Incarnation,
             profile: MemberProfile, load: LoadDigest, isVoter: Bool = false, dataAge: Duration = .zero,
-            status: PeerStatus? = nil
+            status: NodeStatus? = nil
         ) {
             self.name = name
             self.state = state
@@ -178,15 +178,15 @@ public struct ClusterReport: Sendable, Hashable {
     public var takeovers: [Takeover]
     public var losses: [Loss]
     /// Of the nodes that answer.
-    public var letters: PeerStatus.Letters
-    public var retention: PeerStatus.Retention
+    public var letters: NodeStatus.Letters
+    public var retention: NodeStatus.Retention
     /// What a user should know or do; empty if all is well.
     public var warnings: [String]
 
     public init(
         name: String, id: ClusterID?, answeredBy: NodeName, viewNumber: UInt64, viewDigest: UInt64, viewsAgree: Bool,
         voters: [NodeName], copies: Int, members: [MemberReport], ledgers: [LedgerReport], takeovers: [Takeover],
-        losses: [Loss], letters: PeerStatus.Letters = .init(), retention: PeerStatus.Retention = .init(),
+        losses: [Loss], letters: NodeStatus.Letters = .init(), retention: NodeStatus.Retention = .init(),
         warnings: [String]
     ) {
         self.name = name

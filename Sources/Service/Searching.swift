@@ -2,12 +2,12 @@ public import ApusPrimitives
 public import ApusTaskLedger
 
 /// The dead letters of the whole cluster, by what they have in common.
-public struct LetterOverview: Sendable, Hashable {
-    public var groups: LetterGroups
+public struct DeadLetterOverview: Sendable, Hashable {
+    public var groups: DeadLetterGroups
     /// Nodes that did not answer: their dead letters are in no group.
     public var missing: [NodeName]
 
-    public init(groups: LetterGroups, missing: [NodeName]) {
+    public init(groups: DeadLetterGroups, missing: [NodeName]) {
         self.groups = groups
         self.missing = missing
     }

@@ -9,9 +9,9 @@ public struct WorkflowDraft: Sendable, Hashable {
         public var spec: TaskSpec
         /// Steps before it, by their place in `steps`.
         public var parents: [Int]
-        public var compensation: Errand?
+        public var compensation: FollowUp?
 
-        public init(ref: String, spec: TaskSpec, parents: [Int] = [], compensation: Errand? = nil) {
+        public init(ref: String, spec: TaskSpec, parents: [Int] = [], compensation: FollowUp? = nil) {
             self.ref = ref
             self.spec = spec
             self.parents = parents
@@ -73,7 +73,7 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// About how many bytes it takes.
     public var cost: Int {
         steps.reduce(0) { $0 + $1.spec.cost + ($1.compensation?.payload.count ?? 0) + 128 }
-            + plan.callbacks.reduce(0) { $0 + $1.errand.payload.count + 128 }
+            + plan.callbacks.reduce(0) { $0 + $1.followUp.payload.count + 128 }
     }
 
     /// Why no ledger takes it as it is; nil: one does.
@@ -97,7 +97,7 @@ public struct WorkflowDraft: Sendable, Hashable {
 
     /// Every task type that it needs.
     public var taskTypes: Set<String> {
-        Set(steps.map(\.spec.type) + steps.compactMap(\.compensation?.type) + plan.callbacks.map(\.errand.type))
+        Set(steps.map(\.spec.type) + steps.compactMap(\.compensation?.type) + plan.callbacks.map(\.followUp.type))
     }
 }
 

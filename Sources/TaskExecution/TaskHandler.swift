@@ -45,14 +45,14 @@ public struct TaskAttempt: Sendable {
     public let workflow: WorkflowAccess?
     /// What an earlier attempt has saved for this one: JSON; empty: nothing.
     public let checkpoint: [UInt8]
-    private let voice: AttemptVoice
+    private let voice: AttemptReporter
     /// Asks the cluster for a result that is too large to be handed on.
     private let fetch: @Sendable (TaskID) async -> [UInt8]?
 
     public init(
         id: TaskID, spec: TaskSpec, token: Token, deadline: Timestamp, workDirectory: String, node: NodeName,
         parents: [ParentTask] = [], workflow: WorkflowAccess? = nil, checkpoint: [UInt8] = [],
-        voice: AttemptVoice = .silent,
+        voice: AttemptReporter = .silent,
         fetch: @escaping @Sendable (TaskID) async -> [UInt8]? = { _ in nil }
     ) {
         self.id = id
@@ -99,7 +99,7 @@ public struct TaskAttempt: Sendable {
 }
 
 /// How an attempt is heard of before it ends.
-public struct AttemptVoice: Sendable {
+public struct AttemptReporter: Sendable {
     let progress: @Sendable (Double, String?) -> Void
     let save: @Sendable ([UInt8]) async throws -> Void
 
@@ -112,7 +112,7 @@ public struct AttemptVoice: Sendable {
     }
 
     /// Nobody listens.
-    public static let silent = AttemptVoice(progress: { _, _ in }, save: { _ in })
+    public static let silent = AttemptReporter(progress: { _, _ in }, save: { _ in })
 }
 
 /// A task that another one has waited for.

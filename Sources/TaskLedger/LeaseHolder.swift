@@ -79,7 +79,7 @@ public struct LeaseHolder: Sendable {
     public var isIdle: Bool { runningCount == 0 && held.isEmpty && finished.isEmpty }
 
     /// Takes assignments. Those that are barred, or held already, are ignored.
-    public mutating func take(_ assignments: [Assignment], timestamp: Timestamp, into effects: inout [LeaseEffect]) {
+    public mutating func receive(_ assignments: [Assignment], timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         for assignment in assignments where !holds(assignment.attempt) && !isBarred(assignment.attempt) {
             held.append(assignment)
         }

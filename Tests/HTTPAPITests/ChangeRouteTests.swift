@@ -17,13 +17,13 @@ import Testing
     // MARK: Changing
 
     @Test(arguments: [
-        (#"{"priority":8}"#, TaskWish.change(priority: .high, delay: nil)),
+        (#"{"priority":8}"#, TaskChange.change(priority: .high, delay: nil)),
         (#"{"priority":"low"}"#, .change(priority: .low, delay: nil)),
         (#"{"run_at":null}"#, .change(priority: nil, delay: 0)),
         (#"{"run_at":"2027-01-15T08:00:01.5Z","priority":null}"#, .change(priority: nil, delay: 1500)),
         (#"{"run_at":"2020-01-15T08:00:00Z"}"#, .change(priority: nil, delay: 0)),
     ])
-    func aChangeIsPassedOn(body: String, wish: TaskWish) async throws {
+    func aChangeIsPassedOn(body: String, wish: TaskChange) async throws {
         api.service.update { $0.wishes[Samples.id] = .success(.done(Samples.task)) }
         let answer = try await patch(body)
         #expect(answer.status == 200)
@@ -52,7 +52,7 @@ import Testing
     }
 
     @Test(arguments: [
-        (Result<WishOutcome, Untold>.success(.refused(.running, Samples.task)), 409),
+        (Result<TaskChangeOutcome, Untold>.success(.refused(.running, Samples.task)), 409),
         (.success(.refused(.ended, nil)), 409),
         (.success(.refused(.notEnded, Samples.task)), 409), (.success(.refused(.completed, nil)), 409),
         (.success(.refused(.noLetter, nil)), 409),
@@ -62,7 +62,7 @@ import Testing
         (.failure(.unconfirmed("x")), 504),
         (.success(.done(Samples.task)), 200), (.failure(.expired), 409),
     ])
-    func outcomesAreAnswered(outcome: Result<WishOutcome, Untold>, status: Int) async throws {
+    func outcomesAreAnswered(outcome: Result<TaskChangeOutcome, Untold>, status: Int) async throws {
         api.service.update { $0.wishes[Samples.id] = outcome }
         for answer in [try await patch(#"{"priority":1}"#), try await api(.post, "/tasks/\(Samples.id)/retry")] {
             #expect(answer.status == status)
@@ -136,17 +136,17 @@ import Testing
     }
 
     @Test(arguments: [
-        (nil as String?, LetterSweep(isPurge: false)), ("{}", LetterSweep(isPurge: false)),
+        (nil as String?, DeadLetterChange(isPurge: false)), ("{}", DeadLetterChange(isPurge: false)),
         (
             #"{"queue":"mail","task_type":"a","age":60,"error":"timeout"}"#,
-            LetterSweep(isPurge: false, queue: "mail", taskType: "a", age: .seconds(60), error: "timeout")
-        ), (#"{"queue":null,"age":0.25}"#, LetterSweep(isPurge: false, age: .milliseconds(250))),
+            DeadLetterChange(isPurge: false, queue: "mail", taskType: "a", age: .seconds(60), error: "timeout")
+        ), (#"{"queue":null,"age":0.25}"#, DeadLetterChange(isPurge: false, age: .milliseconds(250))),
     ])
-    func sweepsArePassedOn(body: String?, sweep: LetterSweep) async throws {
+    func sweepsArePassedOn(body: String?, sweep: DeadLetterChange) async throws {
         for verb in ["retry", "purge"] {
             let answer = try await api(.post, "/api/dead-letters/\(verb)", body: body)
             #expect(answer.status == 200)
-            let document = try answer.decoded(as: SweepDocument.self)
+            let document = try answer.decoded(as: DeadLetterChangeDocument.self)
             #expect((document.action, document.count, document.left) == (verb == "retry" ? "retried" : "purged", 3, 1))
         }
         var purge = sweep
@@ -176,7 +176,8 @@ import Testing
         }
         for verb in ["retry", "purge"] {
             let body = #"{"ids":["\#(Samples.id)","\#(other)","\#(Samples.id)"]}"#
-            let document = try await api(.post, "/api/dead-letters/\(verb)", body: body).decoded(as: SweepDocument.self)
+            let document = try await api(.post, "/api/dead-letters/\(verb)", body: body).decoded(
+                as: DeadLetterChangeDocument.self)
             #expect((document.count, document.left) == (1, 0))
             #expect(document.skipped == [other])
         }
@@ -187,7 +188,7 @@ import Testing
 
     @Test func allThatFitAreCancelled() async throws {
         let (next, silent) = (Samples.id, try #require(NodeName("node-2")))
-        api.service.update { $0.recall = RecallOutcome(cancelled: 4, requested: 1, next: next, missing: [silent]) }
+        api.service.update { $0.recall = CancelAllOutcome(cancelled: 4, requested: 1, next: next, missing: [silent]) }
         let answer = try await api(
             .delete, "/api/tasks?status=pending,processing&queue=mail&metadata.customer=7&cursor=\(next)")
         #expect(answer.status == 200)

@@ -13,17 +13,17 @@ final class FakeService: ClusterService {
         var tasks: [TaskID: TaskSnapshot] = [:]
         var lookups: [TaskID: TaskLookup] = [:]
         var cancels: [TaskID: Result<CancelOutcome, Untold>] = [:]
-        var wishes: [TaskID: Result<WishOutcome, Untold>] = [:]
-        var wished: [TaskWish] = []
-        var sweeps: [LetterSweep] = []
+        var wishes: [TaskID: Result<TaskChangeOutcome, Untold>] = [:]
+        var wished: [TaskChange] = []
+        var sweeps: [DeadLetterChange] = []
         /// Of each wish to cancel all that fit: whether they were only to be counted.
         var trials: [Bool] = []
-        var recall = RecallOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
+        var recall = CancelAllOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
         var drafts: [WorkflowDraft] = []
         var workflow: Result<WorkflowSnapshot, Untold> = .failure(.unknown)
         var workflowSubmission: WorkflowSubmission?
         var workflowExtension: WorkflowExtension?
-        var sweep = SweepOutcome(done: 3, left: 1, missing: [])
+        var sweep = DeadLetterChangeOutcome(done: 3, left: 1, missing: [])
         var order = OrderOutcome.done
         var retired: [NodeName: Bool] = [:]
         var levels: [String] = []
@@ -231,7 +231,7 @@ final class FakeService: ClusterService {
     func cancel(_ id: TaskID) async throws(Untold) -> CancelOutcome {
         try update { $0.cancels[id] ?? .failure(.unknown) }.get()
     }
-    func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> RecallOutcome {
+    func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> CancelAllOutcome {
         update { state in
             state.queries.append(query)
             state.trials.append(isTrial)
@@ -239,19 +239,19 @@ final class FakeService: ClusterService {
         }
     }
 
-    func carryOut(_ wish: TaskWish, for id: TaskID) async throws(Untold) -> WishOutcome {
+    func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome {
         update { $0.wished.append(wish) }
         return try update { $0.wishes[id] ?? .failure(.unknown) }.get()
     }
 
-    func sweepLetters(_ sweep: LetterSweep) async -> SweepOutcome {
+    func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome {
         update { state in
             state.sweeps.append(sweep)
             return state.sweep
         }
     }
 
-    func letterGroups(_ query: TaskQuery) async -> LetterOverview {
+    func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview {
         update { $0.queries.append(query) }
         return Samples.letterGroups
     }

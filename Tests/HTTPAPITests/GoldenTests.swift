@@ -155,9 +155,9 @@ import Testing
             HistoryDocument(ClusterHistory(nodes: [node: [moment]], missing: missing), seconds: 2, until: Samples.time),
             RecoveryDocument(Samples.recovery), QueuesDocument(Samples.queues + [queue]), TaskTypesDocument([type]),
             ScalingDocument(ScalingReport([queue], Samples.workers, at: Samples.time)),
-            CancelledDocument(RecallOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isTrial: true),
-            SweepDocument(SweepOutcome(done: 1, left: 2, missing: missing), isPurge: true),
-            LetterGroupsDocument(Samples.letterGroups), EventsDocument(Samples.story), WhyDocument(Samples.story),
+            CancelledDocument(CancelAllOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isTrial: true),
+            DeadLetterChangeDocument(DeadLetterChangeOutcome(done: 1, left: 2, missing: missing), isPurge: true),
+            DeadLetterGroupsDocument(Samples.letterGroups), EventsDocument(Samples.story), WhyDocument(Samples.story),
         ]
         let lines = documents.map { JSONWriter.bytes(of: $0) }
         try expect(Array(lines.joined(separator: "\n".utf8)), "reports.jsonl")

@@ -53,13 +53,13 @@ enum Samples {
         return WorkflowSnapshot(root: root, tasks: [step, undo], failedBy: id)
     }()
 
-    static let letterGroups = LetterOverview(
-        groups: LetterGroups(
+    static let letterGroups = DeadLetterOverview(
+        groups: DeadLetterGroups(
             [
-                LetterGroup(
+                DeadLetterGroup(
                     .init(error: "timeout", message: "no answer after *"), count: 7, queues: ["mail", "default"],
                     taskTypes: ["echo"], newest: time, oldest: time, sample: id),
-                LetterGroup(
+                DeadLetterGroup(
                     .init(error: nil, message: nil), count: 8, queues: [], taskTypes: [], newest: time, oldest: time,
                     sample: id),
             ], searched: 20), missing: [node(2)])
@@ -127,8 +127,8 @@ enum Samples {
             isVoter: true, dataAge: .milliseconds(20), status: status(number))
     }
 
-    private static func status(_ number: Int) -> PeerStatus {
-        PeerStatus(
+    private static func status(_ number: Int) -> NodeStatus {
+        NodeStatus(
             node: NodeID(name: node(number), generation: Generation(9)), viewNumber: 6, viewDigest: .max,
             load: LoadDigest(), slotCount: 4,
             busy: [.init(index: 0, task: id, taskType: "echo", queue: "mail", ledger: LedgerID(1), since: time)],

@@ -88,8 +88,8 @@ import Testing
             api.service.update { $0.queries } == [
                 TaskQuery(statuses: [.failed], queue: "mail", taskType: "a", age: .milliseconds(1500), error: "no *")
             ])
-        let told = try answer.decoded(as: LetterGroupsDocument.self)
-        #expect(told == LetterGroupsDocument(Samples.letterGroups))
+        let told = try answer.decoded(as: DeadLetterGroupsDocument.self)
+        #expect(told == DeadLetterGroupsDocument(Samples.letterGroups))
         #expect(told.groups.map(\.count) == [8, 7])
         #expect(told.groups.last?.queues == ["default", "mail"])
         #expect((told.searched, told.missing) == (20, ["node-2"]))
@@ -101,11 +101,12 @@ import Testing
 
     @Test func theHundredLargestAreTold() {
         let groups = (1...150).map { number in
-            LetterGroup(
+            DeadLetterGroup(
                 .init(error: "e\(number)", message: ""), count: number, queues: [], taskTypes: [], newest: Samples.time,
                 oldest: Samples.time, sample: Samples.id)
         }
-        let told = LetterGroupsDocument(LetterOverview(groups: LetterGroups(groups, searched: 0), missing: []))
+        let told = DeadLetterGroupsDocument(
+            DeadLetterOverview(groups: DeadLetterGroups(groups, searched: 0), missing: []))
         #expect(told.groups.map(\.count) == (51...150).reversed())
     }
 

@@ -46,7 +46,7 @@ extension ProcessTests {
 
                 let swept = try await other.send(
                     .post, "/api/dead-letters/purge", body: #"{"task_type": "fail", "queue": "default"}"#
-                ).document(as: SweepDocument.self)
+                ).document(as: DeadLetterChangeDocument.self)
                 #expect(swept.count == 20)
                 #expect(swept.left == 0)
                 try await cluster.await("the purged ones are gone") {

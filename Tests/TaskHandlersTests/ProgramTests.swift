@@ -101,7 +101,7 @@ import Testing
             id: TaskID(high: 1, low: 1), spec: TaskSpec(type: "exec", payload: Array(#"{"program":"steps"}"#.utf8)),
             token: Token(run: 1, term: .first, attempt: 1), deadline: Timestamp(milliseconds: 1),
             workDirectory: workspace.path, node: try #require(NodeName("node-1")), checkpoint: Array("[3]".utf8),
-            voice: AttemptVoice(
+            voice: AttemptReporter(
                 progress: { fraction, note in said.withLock { $0.append("\(fraction) \(note ?? "")") } },
                 save: { bytes in said.withLock { $0.append(String(decoding: bytes, as: UTF8.self)) } }))
         #expect(String(decoding: try await handler.run(attempt), as: UTF8.self) == "[3]")

@@ -31,7 +31,7 @@ import Testing
     }
 
     private static func tails(of copy: LedgerCopy, tasks limit: Int) -> [[LedgerEntry]] {
-        var bequest = Bequest()
+        var bequest = OrphanedCopy()
         var tails: [[LedgerEntry]] = []
         while !bequest.isDone {
             let items = bequest.next(of: copy, tasks: limit, within: .unlimited, at: Sample.at)
@@ -79,7 +79,7 @@ import Testing
         #expect(first.owner.openCount == 40)
         let keys = try #require(first.copy(of: Sample.ledger)).state.keys
         for record in copy.state.tasks {
-            let shard = Bequest.shard(of: record.id, record.spec)
+            let shard = OrphanedCopy.shard(of: record.id, record.spec)
             let second = OwnerBench()
             second.install(view: 2, shards: KeyedSubmissionTests.allShards)
             let moved = keys.all(of: shard).filter { $0.name != record.spec.keyName }
@@ -281,8 +281,8 @@ import Testing
             _ = copy.append(
                 .completed(acceptance.id, token, result: result, by: Sample.thief.name, at: Sample.at), in: Term(1))
         }
-        var bequest = Bequest()
-        var items: [Bequest.Item] = []
+        var bequest = OrphanedCopy()
+        var items: [OrphanedCopy.Item] = []
         while !bequest.isDone { items += bequest.next(of: copy, tasks: 500, within: .unlimited, at: Sample.at) }
         #expect(items.map(\.events.count) == [119, 1], "the workflow with 118 ends, and one end by itself")
         #expect(items[0].events.reduce(0) { $0 + $1.cost } < Limits.frameBytes * 3 / 4)

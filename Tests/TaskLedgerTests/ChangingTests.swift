@@ -31,7 +31,7 @@ import Testing
         return (bench, id)
     }
 
-    static let table: [(wish: TaskWish, decisions: [WishDecision])] = [
+    static let table: [(wish: TaskChange, decisions: [TaskChangeDecision])] = [
         (.change(priority: .high, delay: nil), [.done, .done, .running, .ended, .ended, .ended, .ended]),
         (.change(priority: nil, delay: 9000), [.done, .done, .running, .ended, .ended, .ended, .ended]),
         (.retry, [.notEnded, .notEnded, .notEnded, .completed, .done, .done, .done]),
@@ -56,7 +56,7 @@ import Testing
 
     @Test func whatIsNotKnownIsSaid() {
         let bench = OwnerBench()
-        for wish in [TaskWish.retry, .purge, .change(priority: .low, delay: nil)] {
+        for wish in [TaskChange.retry, .purge, .change(priority: .low, delay: nil)] {
             let decision = bench.carryOut(wish, for: Sample.task(9))
             #expect(decision == .unknown)
         }

@@ -22,7 +22,8 @@ import Testing
     private static func sweep(_ bench: OwnerBench, isPurge: Bool, type: String? = nil) -> (done: Int, left: Int) {
         var sweep = TaskOwner.Sweep()
         while !sweep.isOver {
-            bench.owner.sweepLetters(&sweep, isPurge: isPurge, at: bench.now, timestamp: Sample.at, request: { 4 }) {
+            bench.owner.changeDeadLetters(&sweep, isPurge: isPurge, at: bench.now, timestamp: Sample.at, request: { 4 })
+            {
                 type == nil || $0.spec.type == type
             }
         }

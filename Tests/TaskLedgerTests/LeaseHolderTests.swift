@@ -14,7 +14,9 @@ import Testing
     var holder = LeaseHolder(slots: 2)
     var effects: [LeaseEffect] = []
 
-    mutating func take(_ assignments: [Assignment]) { holder.take(assignments, timestamp: Sample.at, into: &effects) }
+    mutating func take(_ assignments: [Assignment]) {
+        holder.receive(assignments, timestamp: Sample.at, into: &effects)
+    }
     mutating func stop(_ assignment: Assignment) {
         holder.stop(assignment.attempt, timestamp: Sample.at, into: &effects)
     }

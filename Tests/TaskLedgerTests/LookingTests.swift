@@ -117,16 +117,16 @@ import Testing
         let bench = OwnerBench(slots: 1, tasksPerStep: tasksPerStep)
         let ids = try Self.fail(bench, (0..<12).map { ("e", $0 % 3 == 0 ? "rare" : "usual") })
         _ = try bench.submit(TaskOwnerTests.spec(), TaskOwnerTests.spec())
-        func find(_ search: LetterSearch, _ message: String? = nil) -> [TaskID] {
+        func find(_ search: DeadLetterSearch, _ message: String? = nil) -> [TaskID] {
             var search = search
             while !bench.owner.search(&search, where: { message == nil || $0.failure?.message == message }) {}
             return search.tasks.map(\.id)
         }
-        #expect(find(LetterSearch(before: nil, limit: 100)) == ids.sorted(by: >))
-        #expect(find(LetterSearch(before: nil, limit: 2), "rare") == [ids[9], ids[6]])
-        #expect(find(LetterSearch(before: ids[6], limit: 100), "rare") == [ids[3], ids[0]])
-        #expect(find(LetterSearch(before: nil, since: Timestamp(milliseconds: .max), limit: 100)) == [])
-        #expect(find(LetterSearch(before: nil, limit: 0)) == [])
+        #expect(find(DeadLetterSearch(before: nil, limit: 100)) == ids.sorted(by: >))
+        #expect(find(DeadLetterSearch(before: nil, limit: 2), "rare") == [ids[9], ids[6]])
+        #expect(find(DeadLetterSearch(before: ids[6], limit: 100), "rare") == [ids[3], ids[0]])
+        #expect(find(DeadLetterSearch(before: nil, since: Timestamp(milliseconds: .max), limit: 100)) == [])
+        #expect(find(DeadLetterSearch(before: nil, limit: 0)) == [])
     }
 
     // MARK: Groups
@@ -145,8 +145,9 @@ import Testing
         }
     }
 
-    private static func group(_ bench: OwnerBench, where fits: (TaskRecord) -> Bool = { _ in true }) -> LetterGroups {
-        var walk = LetterWalk()
+    private static func group(_ bench: OwnerBench, where fits: (TaskRecord) -> Bool = { _ in true }) -> DeadLetterGroups
+    {
+        var walk = DeadLetterWalk()
         while !walk.isOver { bench.owner.groupLetters(&walk, where: fits) }
         return walk.groups
     }

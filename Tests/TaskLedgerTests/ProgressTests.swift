@@ -55,7 +55,7 @@ import Testing
             let failure = TaskFailure(type: "e", message: "m", isRetryable: true)
             let report = AttemptReport(attempt: attempt, outcome: isCompleted ? .completed([0x31]) : .failed(failure))
             #expect(
-                bench.owner.take(
+                bench.owner.receive(
                     report, of: Self.worker, request: 1, at: bench.now, timestamp: Sample.at, into: &bench.effects))
             #expect(bench.owner.task(id)?.status == (isCompleted ? .completed : .failed))
             #expect(bench.owner.task(id)?.checkpoint == (isCompleted ? [] : Array("[1]".utf8)))

@@ -31,7 +31,7 @@ import Testing
             _ owner: String, wanted: UInt32, unused: UInt32 = 0, held: [UInt32: UInt32] = [:], number: UInt64? = nil
         ) -> [CreditLoan] {
             numbers += 1
-            home.take(
+            home.receive(
                 CreditClaim(
                     queue: "q", view: 1, number: number ?? numbers, wanted: wanted, unused: unused,
                     held: held.sorted { $0.key < $1.key }.map { .init(ledger: LedgerID($0.key), count: $0.value) }),
@@ -70,7 +70,7 @@ import Testing
             bench.answers = []
             for answer in answered {
                 bench.numbers += 1
-                bench.home.take(
+                bench.home.receive(
                     CreditClaim(queue: "q", view: 1, number: bench.numbers, wanted: 1000, unused: 0, held: []),
                     by: answer.owner, at: bench.now, into: &bench.answers)
                 _ = count(bench.answers.filter { $0.loan.credits > 0 })
@@ -78,7 +78,7 @@ import Testing
                 bench.answers = []
                 for again in more {
                     bench.numbers += 1
-                    bench.home.take(
+                    bench.home.receive(
                         CreditClaim(queue: "q", view: 1, number: bench.numbers, wanted: 1000, unused: 0, held: []),
                         by: again.owner, at: bench.now, into: &bench.answers)
                 }
@@ -183,7 +183,7 @@ import Testing
         #expect(claim.wanted == 3 && claim.held == [.init(ledger: Sample.ledger, count: 0)])
         #expect(bench.owner.claims(spare: 3, at: bench.now).isEmpty, "it waits for the answer")
         #expect(bench.turn().starts.count == 1, "the task of the other queue")
-        bench.owner.take(
+        bench.owner.receive(
             CreditLoan(number: claim.number, credits: 2), of: "q", number: claim.number, sent: bench.now, at: bench.now)
         #expect(bench.owner.readyCount == 4)
         let starts = bench.turn().starts
@@ -195,7 +195,7 @@ import Testing
         bench.report(starts[0].attempt, .completed([]))
         let told = try #require(bench.owner.claims(spare: 0, at: bench.now).first)
         #expect(told.held.first?.count == 1 && told.wanted == 0)
-        bench.owner.take(
+        bench.owner.receive(
             CreditLoan(number: next.number, credits: 1), of: "q", number: next.number, sent: bench.now, at: bench.now)
         #expect(bench.owner.readyCount == 0, "what was lent for an earlier claim is void")
     }
@@ -206,7 +206,7 @@ import Testing
         _ = try bench.submit(Self.spec())
         func borrow(_ bench: OwnerBench) throws -> CreditClaim {
             let claim = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
-            bench.owner.take(
+            bench.owner.receive(
                 CreditLoan(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now,
                 at: bench.now)
             return claim
@@ -226,7 +226,7 @@ import Testing
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         let id = try bench.submit(Self.spec())[0]
         let claim = try #require(bench.owner.claims(spare: 1, at: bench.now).first)
-        bench.owner.take(nil, of: "q", number: claim.number, sent: bench.now, at: bench.now)
+        bench.owner.receive(nil, of: "q", number: claim.number, sent: bench.now, at: bench.now)
         #expect(bench.owner.waitCause(of: try #require(bench.task(id)), at: bench.now) == .queueLimited(.noHome))
         #expect(bench.owner.claims(spare: 1, at: bench.now).isEmpty)
         bench.now += Limits.claimPause
@@ -238,7 +238,7 @@ import Testing
         bench.owner.setRules(["q": QueueRules(hasRate: true)])
         let ids = try bench.submit(Self.spec()) + bench.submit(Self.spec())
         let claim = try #require(bench.owner.claims(spare: 2, at: bench.now).first)
-        bench.owner.take(
+        bench.owner.receive(
             CreditLoan(number: claim.number, credits: 1), of: "q", number: claim.number, sent: bench.now, at: bench.now)
         #expect(bench.turn().starts.count == 1)
         #expect(
@@ -251,7 +251,7 @@ import Testing
         for _ in 0..<6 { _ = try bench.submit(Self.spec()) }
         #expect(bench.grant(4).isEmpty)
         let claim = try #require(bench.owner.claims(spare: 4, at: bench.now).first)
-        bench.owner.take(
+        bench.owner.receive(
             CreditLoan(number: claim.number, credits: 2), of: "q", number: claim.number, sent: bench.now, at: bench.now)
         #expect(bench.grant(4).count == 2)
         #expect(bench.turn().starts.isEmpty)

@@ -49,7 +49,7 @@ import Testing
         let other = OwnerBench()
         other.install(view: 3)
         let toMine = KeyShipment(from: LedgerID(9), view: 3, to: Sample.ledger, bindings: shipment.bindings)
-        let isTaken = other.owner.take(toMine, request: 5)
+        let isTaken = other.owner.receive(toMine, request: 5)
         #expect(isTaken)
         #expect(throws: KeyedRefusal.notHome) {
             try other.submitKeyed(KeyedSubmissionTests.spec(key: "k"), id: Sample.task(2))

@@ -66,7 +66,7 @@ final class OwnerBench {
     }
 
     func report(_ attempt: AttemptID, _ outcome: AttemptOutcome, from executor: NodeID = Sample.me) {
-        owner.take(
+        owner.receive(
             AttemptReport(attempt: attempt, outcome: outcome), from: executor, at: now, timestamp: Sample.at,
             into: &effects)
     }
@@ -102,7 +102,7 @@ final class OwnerBench {
         if let token = owner.task(id)?.resultToken { owner.archived(id, under: token) }
     }
 
-    func carryOut(_ wish: TaskWish, for id: TaskID) -> WishDecision {
+    func carryOut(_ wish: TaskChange, for id: TaskID) -> TaskChangeDecision {
         owner.carryOut(wish, for: id, request: 3, at: now, timestamp: Sample.at)
     }
 

@@ -47,7 +47,7 @@ import Testing
     }
 
     private static func finish(_ bench: OwnerBench, _ lease: WorkerLease, _ outcome: AttemptOutcome) -> Bool {
-        let isTaken = bench.owner.take(
+        let isTaken = bench.owner.receive(
             AttemptReport(attempt: lease.attempt, outcome: outcome), of: lease.holder, request: 9, at: bench.now,
             timestamp: Sample.at, into: &bench.effects)
         bench.collect()

@@ -31,7 +31,7 @@ struct WorkflowTests {
                 if step.0 == "gather" { spec.dependencies.needed = needed }
                 spec.workflow = WorkflowPart(
                     workflow: root, ref: step.0, role: .step,
-                    compensation: step.2 ? Errand(type: "undo-" + step.0) : nil)
+                    compensation: step.2 ? FollowUp(type: "undo-" + step.0) : nil)
                 specs.append(spec)
             }
             _ = try node.owner.submit(specs, ids: ids, request: 1, at: node.now, microseconds: 1)
@@ -73,8 +73,8 @@ struct WorkflowTests {
 
     @Test func stepsRunInOrderAndTheWorkflowCompletes() throws {
         let plan = WorkflowPlan(callbacks: [
-            .init(.success, Errand(type: "well")), .init(.failure, Errand(type: "ill")),
-            .init(.always, Errand(type: "over")),
+            .init(.success, FollowUp(type: "well")), .init(.failure, FollowUp(type: "ill")),
+            .init(.always, FollowUp(type: "over")),
         ])
         let bench = try Bench([("a", [], true), ("b", ["a"], true), ("c", ["a", "b"], false)], plan: plan)
         for ref in ["a", "b", "c"] {
@@ -98,8 +98,8 @@ struct WorkflowTests {
 
     /// Its tasks are kept for a day, and it is for a week.
     @Test func aWorkflowThatIsKeptLosesNoTaskByItsAge() throws {
-        let plan = WorkflowPlan(callbacks: [.init(.always, Errand(type: "over"))])
-        var bench = try Bench([("a", [], false)], plan: plan, hasRegistry: false)
+        let plan = WorkflowPlan(callbacks: [.init(.always, FollowUp(type: "over"))])
+        let bench = try Bench([("a", [], false)], plan: plan, hasRegistry: false)
         for ref in ["a", "over"] {
             let starts = bench.starts()
             try bench.complete(starts[ref])

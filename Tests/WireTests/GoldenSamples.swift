@@ -52,7 +52,7 @@ enum GoldenSamples {
     static let node = NodeID(name: name("n"), generation: Generation(7))
     static let holder = StoreHolder(name: name("h"), store: StoreID(9))
     static let place = Place(term: Term(2), sequence: 5)
-    static let errand = Errand(
+    static let followUp = FollowUp(
         type: "u", payload: [0x31], queue: "q", priority: .high, retry: RetryPolicy(maxRetries: 1), timeout: 300)
     static let outcome = ParentOutcome(end: .failed, result: [0x31], resultBytes: 200, failure: failure)
     static let binding = KeyBinding(
@@ -106,9 +106,10 @@ enum GoldenSamples {
 
     static let root = spec(
         in: WorkflowPart(
-            workflow: id, ref: "", role: .root(WorkflowPlan(stopsOnFailure: true, callbacks: [.init(.failure, errand)]))
+            workflow: id, ref: "",
+            role: .root(WorkflowPlan(stopsOnFailure: true, callbacks: [.init(.failure, followUp)]))
         ))
-    static let step = spec(in: WorkflowPart(workflow: id, ref: "a", role: .step, compensation: errand))
+    static let step = spec(in: WorkflowPart(workflow: id, ref: "a", role: .step, compensation: followUp))
     static let compensation = spec(in: WorkflowPart(workflow: id, ref: "a", role: .compensation(other)))
     static let callback = spec(in: WorkflowPart(workflow: id, ref: "a", role: .callback(.always)))
 
@@ -294,15 +295,15 @@ enum GoldenSamples {
                 "shipment", KeyShipment(from: LedgerID(3), view: 300, to: LedgerID(4), bindings: [binding]),
                 { $0.keyShipment($1) }, { reader throws(WireError) in try reader.keyShipment() }),
             GoldenSample(
-                "letter-groups", LetterGroups([group("e", "no *"), group(nil, nil)], searched: 300),
+                "letter-groups", DeadLetterGroups([group("e", "no *"), group(nil, nil)], searched: 300),
                 { $0.letterGroups($1) }, { reader throws(WireError) in try reader.letterGroups() }),
             order("drain", .drain), order("leave", .leave), order("log", .log("info", for: .nanoseconds(258))),
             order("dismiss", .dismiss(node)),
         ]
     }
 
-    private static func group(_ error: String?, _ message: String?) -> LetterGroup {
-        LetterGroup(
+    private static func group(_ error: String?, _ message: String?) -> DeadLetterGroup {
+        DeadLetterGroup(
             .init(error: error, message: message), count: 2, queues: ["p", "q"], taskTypes: ["t"], newest: at,
             oldest: Timestamp(milliseconds: 4), sample: id)
     }

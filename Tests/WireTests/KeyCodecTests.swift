@@ -54,8 +54,8 @@ import Testing
     }
 
     @Test func aNodeIsWarnedOfKeysInTime() {
-        #expect(PeerStatus.Keys(count: 1, bytes: 799, limit: 1000).tightShare == nil)
-        #expect(PeerStatus.Keys(count: 1, bytes: 800, limit: 1000).tightShare == 80)
+        #expect(NodeStatus.Keys(count: 1, bytes: 799, limit: 1000).tightShare == nil)
+        #expect(NodeStatus.Keys(count: 1, bytes: 800, limit: 1000).tightShare == 80)
     }
 
     @Test func requestsComeBackAndTheirListsFit() throws {

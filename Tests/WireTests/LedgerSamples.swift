@@ -60,8 +60,8 @@ extension SeededGenerator {
         return spec
     }
 
-    mutating func errand() -> Errand {
-        Errand(
+    mutating func followUp() -> FollowUp {
+        FollowUp(
             type: "t" + text(), payload: bytes(), queue: node().rawValue, priority: priority(),
             timeout: UInt32(number(86_400_000)))
     }
@@ -72,12 +72,12 @@ extension SeededGenerator {
             case 1:
                 .root(
                     WorkflowPlan(
-                        stopsOnFailure: .random(using: &self), callbacks: [WorkflowPlan.Callback(.always, errand())]))
+                        stopsOnFailure: .random(using: &self), callbacks: [WorkflowPlan.Callback(.always, followUp())]))
             case 2: .compensation(task())
             case 3: .callback(one(of: WorkflowPlan.Occasion.allCases, else: .always))
             default: .step
             }
-        return WorkflowPart(workflow: task(), ref: text(), role: role, compensation: maybe { $0.errand() })
+        return WorkflowPart(workflow: task(), ref: text(), role: role, compensation: maybe { $0.followUp() })
     }
 
     mutating func dependencies() -> TaskDependencies {

@@ -145,16 +145,18 @@ import Testing
         let list = ListReply(tasks: [], covered: covered)
         #expect(bytes { $0.listReply(list) } == [0, 4] + ledgers)
         #expect(try decode([0, 4] + ledgers) { reader throws(WireError) in try reader.listReply() } == list)
-        let groups = GroupsReply(groups: LetterGroups([], searched: 0), covered: covered)
+        let groups = GroupsReply(groups: DeadLetterGroups([], searched: 0), covered: covered)
         #expect(bytes { $0.groupsReply(groups) } == [0, 0, 2] + ledgers)
         #expect(try decode([0, 0, 2] + ledgers) { reader throws(WireError) in try reader.groupsReply() } == groups)
-        let sweep = SweepReply(done: 1, left: 2, isCommitted: true, covered: covered)
-        #expect(bytes { $0.sweepReply(sweep) } == [1, 2, 1, 2] + ledgers)
-        #expect(try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.sweepReply() } == sweep)
-        let recall = RecallReply(cancelled: 1, requested: 2, stoppedAt: nil, isCommitted: true, covered: covered)
-        #expect(bytes { $0.recallReply(recall) } == [1, 2, 0, 1, 2] + ledgers)
+        let sweep = DeadLetterChangeReply(done: 1, left: 2, isCommitted: true, covered: covered)
+        #expect(bytes { $0.deadLetterChangeReply(sweep) } == [1, 2, 1, 2] + ledgers)
         #expect(
-            try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.recallReply() } == recall)
+            try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.deadLetterChangeReply() }
+                == sweep)
+        let recall = CancelAllReply(cancelled: 1, requested: 2, stoppedAt: nil, isCommitted: true, covered: covered)
+        #expect(bytes { $0.cancelAllReply(recall) } == [1, 2, 0, 1, 2] + ledgers)
+        #expect(
+            try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.cancelAllReply() } == recall)
     }
 
     private var statistics: QueueStatistics {
@@ -167,11 +169,11 @@ import Testing
         return statistics
     }
 
-    private var status: PeerStatus {
+    private var status: NodeStatus {
         var status = firstStatus
         status.breakers = [
-            PeerStatus.Breaker(taskType: "email", rest: .seconds(1), queues: ["default", "mail"]),
-            PeerStatus.Breaker(taskType: "sms", rest: nil),
+            NodeStatus.Breaker(taskType: "email", rest: .seconds(1), queues: ["default", "mail"]),
+            NodeStatus.Breaker(taskType: "sms", rest: nil),
         ]
         status.takeovers[0].course = Takeover.Course(
             lastHeard: Timestamp(milliseconds: 5), wasRunning: 2, firstStart: Timestamp(milliseconds: 9), left: 300)
@@ -181,8 +183,8 @@ import Testing
         figures.runs.add(.seconds(3))
         figures.span = .seconds(60)
         status.types = [figures, TypeFigures(name: "sms")]
-        status.keys = PeerStatus.Keys(count: 300, bytes: 799, limit: 1000)
-        status.files = PeerStatus.Files(count: 301, bytes: 5000, limit: 9000)
+        status.keys = NodeStatus.Keys(count: 300, bytes: 799, limit: 1000)
+        status.files = NodeStatus.Files(count: 301, bytes: 5000, limit: 9000)
         status.workers = [
             WorkerNote(
                 name: Self.name("w"),
@@ -198,33 +200,33 @@ import Testing
         return status
     }
 
-    private var firstStatus: PeerStatus {
-        PeerStatus(
+    private var firstStatus: NodeStatus {
+        NodeStatus(
             node: NodeID(name: Self.name("a"), generation: Generation(3)), viewNumber: 4, viewDigest: 5,
             load: LoadDigest(ready: 1, open: 2, headPriority: 3, isDraining: true, freeSlots: 4, oldestAge: 5),
             slotCount: 8,
             busy: [
-                PeerStatus.Slot(
+                NodeStatus.Slot(
                     index: 1, task: TaskID(high: 1, low: 2), taskType: "echo", queue: "default", ledger: LedgerID(6),
                     since: Timestamp(milliseconds: 7))
             ], taskTypes: ["echo", "noop"], completed: 9, failed: 10, duplicatesDiscarded: 11, stolen: 12,
-            unwrittenResults: 13, isRegistryConnected: true, ledgers: [PeerStatus.Ledger(id: LedgerID(6), open: 2)],
+            unwrittenResults: 13, isRegistryConnected: true, ledgers: [NodeStatus.Ledger(id: LedgerID(6), open: 2)],
             queues: [
-                PeerStatus.Queue(
+                NodeStatus.Queue(
                     name: "default", counts: [0, 1, 2, 3, 4, 5, 6, 7], oldestAge: .seconds(2), statistics: statistics),
-                PeerStatus.Queue(name: "other", counts: [0, 1, 2, 3, 4, 5, 6, 7]),
+                NodeStatus.Queue(name: "other", counts: [0, 1, 2, 3, 4, 5, 6, 7]),
             ],
             takeovers: [
                 Takeover(
                     ledger: LedgerID(6), term: Term(2), from: Self.name("b"), to: Self.name("a"),
                     at: Timestamp(milliseconds: 8), recovered: 400)
             ],
-            disk: PeerStatus.Disk(
+            disk: NodeStatus.Disk(
                 journalBytes: 300, isFull: true, sync: "always", sinceSync: .milliseconds(14),
                 worstSync: .microseconds(15)),
-            standing: PeerStatus.Standing(mayStart: false, reachesMajority: true, unreadiness: "it drains"),
-            letters: PeerStatus.Letters(count: 3, bytes: 300, oldest: Timestamp(milliseconds: 16), dropped: 1),
-            retention: PeerStatus.Retention(outcomes: 4, outcomeBytes: 300, cut: 5, queuedBytes: 6))
+            standing: NodeStatus.Standing(mayStart: false, reachesMajority: true, unreadiness: "it drains"),
+            letters: NodeStatus.Letters(count: 3, bytes: 300, oldest: Timestamp(milliseconds: 16), dropped: 1),
+            retention: NodeStatus.Retention(outcomes: 4, outcomeBytes: 300, cut: 5, queuedBytes: 6))
     }
 
     /// What stands at the end of a status.
@@ -233,7 +235,7 @@ import Testing
             [0xAC, 2, 1, 6] + Array("always".utf8) + [1, 0, 0, 0, 0, 0, 0xD5, 0x9F, 0x80, 0, 0, 0, 0, 0, 0, 0x3A, 0x98]
             + [0, 1, 1, 9] + Array("it drains".utf8) + [3, 0xAC, 2, 1, 1, 16]
             + [4, 0xAC, 2, 5, 6]
-        #expect(bytes { $0.peerStatus(firstStatus) }.suffix(golden.count) == golden[...])
+        #expect(bytes { $0.nodeStatus(firstStatus) }.suffix(golden.count) == golden[...])
     }
 
     /// A path of a file system may be longer than anybody wants to read.
@@ -250,29 +252,29 @@ import Testing
     }
 
     @Test func aStatusSurvives() throws {
-        let decoded = try decode(bytes { $0.peerStatus(status) }) { reader throws(WireError) in try reader.peerStatus()
+        let decoded = try decode(bytes { $0.nodeStatus(status) }) { reader throws(WireError) in try reader.nodeStatus()
         }
         #expect(decoded == status)
     }
 
     /// Every cut is refused, and no changed byte traps; what still decodes survives a round trip.
     @Test func damagedStatusesAreRefused() {
-        let whole = bytes { $0.peerStatus(firstStatus) }
+        let whole = bytes { $0.nodeStatus(firstStatus) }
         for length in whole.indices {
             #expect(throws: WireError.self) {
-                try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.peerStatus() }
+                try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.nodeStatus() }
             }
         }
         var generator = SeededGenerator(seed: 11)
         for _ in 0..<20_000 {
             var changed = whole
             changed[Int.random(in: changed.indices, using: &generator)] = .random(in: 0...255, using: &generator)
-            let decoded: PeerStatus
+            let decoded: NodeStatus
             do throws(WireError) {
-                decoded = try decode(changed) { reader throws(WireError) in try reader.peerStatus() }
+                decoded = try decode(changed) { reader throws(WireError) in try reader.nodeStatus() }
             } catch { continue }
-            let again = try? decode(bytes { $0.peerStatus(decoded) }) { reader throws(WireError) in
-                try reader.peerStatus()
+            let again = try? decode(bytes { $0.nodeStatus(decoded) }) { reader throws(WireError) in
+                try reader.nodeStatus()
             }
             #expect(again == decoded)
         }

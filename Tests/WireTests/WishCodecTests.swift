@@ -24,59 +24,59 @@ import Testing
     }
 
     @Test func wishesHaveTheirGoldenBytes() throws {
-        let cases: [(TaskWish, String)] = [
+        let cases: [(TaskChange, String)] = [
             (.change(priority: .high, delay: nil), "01" + "0108" + "00"),
             (.change(priority: nil, delay: 128), "01" + "00" + "018001"), (.retry, "02"), (.purge, "03"),
         ]
         for (wish, hex) in cases {
-            let request = WishRequest(task: Self.id, wish: wish)
-            #expect(GoldenSamples.hex { $0.wishRequest(request) } == Self.idHex + hex)
-            let decoded = try Self.decode(Self.bytes { $0.wishRequest(request) }) { reader throws(WireError) in
-                try reader.wishRequest()
+            let request = TaskChangeRequest(task: Self.id, wish: wish)
+            #expect(GoldenSamples.hex { $0.taskChangeRequest(request) } == Self.idHex + hex)
+            let decoded = try Self.decode(Self.bytes { $0.taskChangeRequest(request) }) { reader throws(WireError) in
+                try reader.taskChangeRequest()
             }
             #expect(decoded == request)
         }
-        for decision in WishDecision.allCases {
-            let reply = WishReply(decision: decision, record: nil)
-            #expect(GoldenSamples.hex { $0.wishReply(reply) } == "0\(String(decision.rawValue, radix: 16))00")
-            let decoded = try Self.decode(Self.bytes { $0.wishReply(reply) }) { reader throws(WireError) in
-                try reader.wishReply()
+        for decision in TaskChangeDecision.allCases {
+            let reply = TaskChangeReply(decision: decision, record: nil)
+            #expect(GoldenSamples.hex { $0.taskChangeReply(reply) } == "0\(String(decision.rawValue, radix: 16))00")
+            let decoded = try Self.decode(Self.bytes { $0.taskChangeReply(reply) }) { reader throws(WireError) in
+                try reader.taskChangeReply()
             }
             #expect(decoded == reply)
         }
         let filter = ListRequest(
             statuses: 32, queue: "q", taskType: nil, age: .nanoseconds(5), error: "e", before: nil, limit: 0)
-        let sweep = SweepRequest(isPurge: true, filter: filter)
+        let sweep = DeadLetterChangeRequest(isPurge: true, filter: filter)
         #expect(
-            GoldenSamples.hex { $0.sweepRequest(sweep) }
+            GoldenSamples.hex { $0.deadLetterChangeRequest(sweep) }
                 == "01" + "20" + "010171" + "00" + "010000000000000005" + "010165" + "00" + "00000000" + "00" + "00")
-        let swept = SweepReply(done: 128, left: 1, isCommitted: true)
-        #expect(GoldenSamples.hex { $0.sweepReply(swept) } == "8001" + "01" + "01")
+        let swept = DeadLetterChangeReply(done: 128, left: 1, isCommitted: true)
+        #expect(GoldenSamples.hex { $0.deadLetterChangeReply(swept) } == "8001" + "01" + "01")
         #expect(
-            try Self.decode(Self.bytes { $0.sweepRequest(sweep) }) { reader throws(WireError) in
-                try reader.sweepRequest()
+            try Self.decode(Self.bytes { $0.deadLetterChangeRequest(sweep) }) { reader throws(WireError) in
+                try reader.deadLetterChangeRequest()
             } == sweep)
         #expect(
-            try Self.decode(Self.bytes { $0.sweepReply(swept) }) { reader throws(WireError) in
-                try reader.sweepReply()
+            try Self.decode(Self.bytes { $0.deadLetterChangeReply(swept) }) { reader throws(WireError) in
+                try reader.deadLetterChangeReply()
             } == swept)
     }
 
     @Test func recallsHaveTheirGoldenBytes() throws {
         var filter = ListRequest(statuses: 0, queue: "q", taskType: nil, before: nil, limit: 0)
         filter.budget = 9
-        let request = RecallRequest(isTrial: true, filter: filter)
+        let request = CancelAllRequest(isTrial: true, filter: filter)
         let filterHex = GoldenSamples.hex { $0.listRequest(filter) }
-        #expect(GoldenSamples.hex { $0.recallRequest(request) } == "01" + filterHex)
-        let reply = RecallReply(cancelled: 128, requested: 1, stoppedAt: Self.id, isCommitted: true)
-        #expect(GoldenSamples.hex { $0.recallReply(reply) } == "8001" + "01" + "01" + Self.idHex + "01")
+        #expect(GoldenSamples.hex { $0.cancelAllRequest(request) } == "01" + filterHex)
+        let reply = CancelAllReply(cancelled: 128, requested: 1, stoppedAt: Self.id, isCommitted: true)
+        #expect(GoldenSamples.hex { $0.cancelAllReply(reply) } == "8001" + "01" + "01" + Self.idHex + "01")
         #expect(
-            try Self.decode(Self.bytes { $0.recallRequest(request) }) { reader throws(WireError) in
-                try reader.recallRequest()
+            try Self.decode(Self.bytes { $0.cancelAllRequest(request) }) { reader throws(WireError) in
+                try reader.cancelAllRequest()
             } == request)
         #expect(
-            try Self.decode(Self.bytes { $0.recallReply(reply) }) { reader throws(WireError) in
-                try reader.recallReply()
+            try Self.decode(Self.bytes { $0.cancelAllReply(reply) }) { reader throws(WireError) in
+                try reader.cancelAllReply()
             } == reply)
     }
 
@@ -103,14 +103,14 @@ import Testing
     @Test(arguments: [[UInt8](), [0], [12], [255, 1, 2, 3]])
     func whatIsNotKnownIsRefused(bytes: [UInt8]) {
         #expect(throws: WireError.self) {
-            try Self.decode(bytes) { reader throws(WireError) in try reader.wishReply() }
+            try Self.decode(bytes) { reader throws(WireError) in try reader.taskChangeReply() }
         }
         #expect(throws: WireError.self) {
-            try Self.decode(bytes) { reader throws(WireError) in try reader.sweepRequest() }
+            try Self.decode(bytes) { reader throws(WireError) in try reader.deadLetterChangeRequest() }
         }
         let head = Self.bytes { $0.taskID(Self.id) }
         #expect(throws: WireError.self) {
-            try Self.decode(head + bytes) { reader throws(WireError) in try reader.wishRequest() }
+            try Self.decode(head + bytes) { reader throws(WireError) in try reader.taskChangeRequest() }
         }
     }
 

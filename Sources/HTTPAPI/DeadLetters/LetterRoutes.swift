@@ -90,7 +90,7 @@ extension API {
     /// `GET /api/dead-letters/groups`
     func letterGroups(_ request: APIRequest) async throws -> Response {
         let query = try letterQuery(try request.query(["queue", "task_type", "age", "error"]))
-        let document = LetterGroupsDocument(await service.letterGroups(query))
+        let document = DeadLetterGroupsDocument(await service.letterGroups(query))
         return json(document, reserving: 256 + 512 * document.groups.count)
     }
 
@@ -136,14 +136,16 @@ extension API {
     private func sweep(_ request: APIRequest, isPurge: Bool) async throws -> Response {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
-        switch try LetterFilterParser.parse(request.body, isPurge: isPurge) {
-        case .fitting(let sweep): return json(SweepDocument(await service.sweepLetters(sweep), isPurge: isPurge))
+        switch try DeadLetterFilterParser.parse(request.body, isPurge: isPurge) {
+        case .fitting(let sweep):
+            return json(DeadLetterChangeDocument(await service.changeDeadLetters(sweep), isPurge: isPurge))
         case .these(let ids): return json(await carryOut(isPurge ? .purge : .retry, for: ids))
         }
     }
 
-    private func carryOut(_ wish: TaskWish, for ids: [TaskID]) async -> SweepDocument {
-        var document = SweepDocument(SweepOutcome(done: 0, left: 0, missing: []), isPurge: wish == .purge)
+    private func carryOut(_ wish: TaskChange, for ids: [TaskID]) async -> DeadLetterChangeDocument {
+        var document = DeadLetterChangeDocument(
+            DeadLetterChangeOutcome(done: 0, left: 0, missing: []), isPurge: wish == .purge)
         for id in ids {
             // What ended otherwise is no dead letter, though it could be run again.
             if wish == .retry, case .found(let task) = await service.task(id, wait: nil), task.status != .failed {

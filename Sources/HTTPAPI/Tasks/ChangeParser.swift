@@ -9,7 +9,7 @@ struct ChangeParser {
     private var priority: Priority?
     private var delay: UInt64?
 
-    static func parse(_ body: [UInt8], now: Timestamp) throws(Problem) -> TaskWish {
+    static func parse(_ body: [UInt8], now: Timestamp) throws(Problem) -> TaskChange {
         var parser = ChangeParser(reader: FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors))
         do {
             try parser.read(now)

@@ -61,7 +61,7 @@ extension API {
         return try await carryOut(.retry, for: id)
     }
 
-    func carryOut(_ wish: TaskWish, for id: TaskID) async throws -> Response {
+    func carryOut(_ wish: TaskChange, for id: TaskID) async throws -> Response {
         let ended = "task \(id) has ended, and no ledger keeps it any more: submit it again"
         let gone = wish == .purge ? goneLetter(id) : Problem(.alreadyFinished, ended, id: id)
         switch try await ask(about: id, gone: gone, { try await service.carryOut(wish, for: id) }) {
@@ -71,7 +71,7 @@ extension API {
         }
     }
 
-    private func problem(of decision: WishDecision, _ task: TaskSnapshot?, _ id: TaskID) -> Problem {
+    private func problem(of decision: TaskChangeDecision, _ task: TaskSnapshot?, _ id: TaskID) -> Problem {
         let status = task?.status.name ?? "not there"
         switch decision {
         case .running:

@@ -44,14 +44,14 @@ enum TaskField: String, CaseIterable {
         }
     }
 
-    /// Where a task is described that is submitted later, or with others. An errand is a callback or a compensation of a
+    /// Where a task is described that is submitted later, or with others. An follow-up is a callback or a compensation of a
     /// workflow.
-    enum Place { case schedule, subscription, workflow, errand }
+    enum Place { case schedule, subscription, workflow, followUp }
 
     func isAllowed(in place: Place) -> Bool {
         switch self {
         case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL: true
-        case .expiresIn, .delivery, .resultTTL, .metadata, .submittedBy: place != .errand
+        case .expiresIn, .delivery, .resultTTL, .metadata, .submittedBy: place != .followUp
         case .delay: place == .subscription || place == .workflow
         case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: place == .workflow
         case .idempotencyKey, .idempotencyWindow, .orderingKey: false

@@ -150,11 +150,11 @@ final class EventHub: @unchecked Sendable {
         isAsking = true
         Task(executorPreference: scheduler.taskExecutor) { [self] in
             let pulse = await service.pulse()
-            scheduler.execute { self.take(pulse) }
+            scheduler.execute { self.receive(pulse) }
         }
     }
 
-    private func take(_ next: ClusterPulse) {
+    private func receive(_ next: ClusterPulse) {
         isAsking = false
         let last = pulse
         (pulse, pulseAt) = (next, scheduler.now)

@@ -76,11 +76,11 @@ final class TaskFollower: @unchecked Sendable {
     private func look(at id: TaskID, _ chain: Int) {
         Task(executorPreference: scheduler.taskExecutor) { [self] in
             let answer = await service.task(id, wait: nil)
-            scheduler.execute { self.take(answer, of: id, chain) }
+            scheduler.execute { self.receive(answer, of: id, chain) }
         }
     }
 
-    private func take(_ answer: TaskLookup, of id: TaskID, _ chain: Int) {
+    private func receive(_ answer: TaskLookup, of id: TaskID, _ chain: Int) {
         guard let known = followed[id], known.chain == chain else { return }
         // Many who follow many tasks leave their owners time for the work.
         var rest = max(Limits.pulseInterval, .milliseconds(followed.count))

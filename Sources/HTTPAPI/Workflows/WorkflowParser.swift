@@ -16,7 +16,7 @@ struct WorkflowParser {
         var needs: [String] = []
         var policy: TaskDependencies.FailurePolicy?
         var gather: Gather?
-        var compensation: Errand?
+        var compensation: FollowUp?
         /// Where it stands in the body.
         var pointer: String
     }
@@ -148,8 +148,8 @@ struct WorkflowParser {
             guard try reader.next(is: .object, pointer) else { break }
             parser = reader.parser
             let occasion = WorkflowPlan.Occasion.allCases.first { $0.name == key }
-            if let errand = try readErrand(pointer, &parser), let occasion {
-                plan.callbacks.append(WorkflowPlan.Callback(occasion, errand))
+            if let followUp = try readFollowUp(pointer, &parser), let occasion {
+                plan.callbacks.append(WorkflowPlan.Callback(occasion, followUp))
             }
             return
         default:
@@ -247,7 +247,7 @@ struct WorkflowParser {
             default:
                 guard try reader.next(is: .object, member) else { break }
                 parser = reader.parser
-                raw.compensation = try readErrand(member, &parser)
+                raw.compensation = try readFollowUp(member, &parser)
                 reader.parser = parser
             }
             parser = reader.parser
@@ -308,7 +308,8 @@ struct WorkflowParser {
     }
 
     /// A task that is enqueued later: none of its times can be told now.
-    private mutating func readErrand(_ pointer: String, _ parser: inout JSONPullParser) throws(JSONError) -> Errand? {
+    private mutating func readFollowUp(_ pointer: String, _ parser: inout JSONPullParser) throws(JSONError) -> FollowUp?
+    {
         let range = try parser.skipValue()
         guard let spec = try spec(of: Array(parser.bytes[range]), pointer) else { return nil }
         let plain = TaskSpec(
@@ -320,7 +321,7 @@ struct WorkflowParser {
                 "may have task_type, payload, queue, priority, max_retries, retry and timeout; nothing else")
             return nil
         }
-        return Errand(
+        return FollowUp(
             type: spec.type, payload: spec.payload, queue: spec.queue, priority: spec.priority, retry: spec.retry,
             timeout: spec.timeout)
     }

@@ -19,7 +19,7 @@ extension Schemas {
         "description": "Of the tasks that it depends on: all have to complete, any one, or so many.",
     ]
 
-    static let errand = submission(in: .errand)
+    static let followUp = submission(in: .followUp)
 
     static let workflowTask = submission(
         in: .workflow,
@@ -28,7 +28,7 @@ extension Schemas {
             "depends_on": described(refs, "Refs of tasks of this workflow, or ids of tasks that exist."),
             "gather": policy,
             "compensate": described(
-                nullable(errand),
+                nullable(followUp),
                 "Undoes it, should the workflow fail after it has completed: the last first, each with the task's result."
             ),
         ])
@@ -52,15 +52,15 @@ extension Schemas {
                         in: .workflow,
                         with: [
                             "ref": string, "depends_on": refs, "gather": policy, "policy": policy,
-                            "compensate": nullable(errand),
+                            "compensate": nullable(followUp),
                         ])),
                 "A last task, which gets the results of those that nothing else waits for."),
             "on_task_failure": described(
                 nullable(words(["stop", "continue"])),
                 "stop (the default): what has not begun is cancelled; continue: what does not depend on it goes on."),
-            "on_success": described(nullable(errand), "Enqueued when all has completed."),
-            "on_failure": described(nullable(errand), "Enqueued when it has failed, after the compensations."),
-            "always": described(nullable(errand), "Enqueued at the end, in any case."),
+            "on_success": described(nullable(followUp), "Enqueued when all has completed."),
+            "on_failure": described(nullable(followUp), "Enqueued when it has failed, after the compensations."),
+            "always": described(nullable(followUp), "Enqueued at the end, in any case."),
             "callback_url": callbackURL,
             "idempotency_key": described(
                 key, "Stands for the workflow and all its tasks: the same request again is answered with it."),

@@ -73,12 +73,12 @@ final class PermitKeeper: @unchecked Sendable {
                     clocks.heard(
                         time, from: process.name, mine: node.timestamp, after: node.now - asked, voters: voters)
                 }
-                take(reply, from: voter.name)
+                receive(reply, from: voter.name)
             }
         }
     }
 
-    private func take(_ reply: PermitReply, from name: NodeName) {
+    private func receive(_ reply: PermitReply, from name: NodeName) {
         switch reply.verdict {
         case .granted:
             permit.granted(reply.number, by: StoreHolder(name: name, store: reply.disk))
@@ -127,7 +127,7 @@ final class PermitKeeper: @unchecked Sendable {
         if !isValid, end != nil {
             node.logger.warning("no majority of the voters answers: nothing is started or accepted here")
         }
-        node.colleagues.workers.onLoop { $0.permitChanged(isValid: isValid) }
+        node.colleagues.slots.onLoop { $0.permitChanged(isValid: isValid) }
         node.colleagues.queue.onLoop { $0.standingChanged() }
     }
 

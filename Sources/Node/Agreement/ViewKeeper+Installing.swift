@@ -35,7 +35,7 @@ extension ViewKeeper {
         // A process may stand still before it ends, while it writes a trace of its stack: its link does not tell then.
         for member in previous?.members ?? [] where view.member(member.id) == nil { node.suspectWork(of: member.id) }
         node.colleagues.queue.onLoop { $0.install(view, after: previous) }
-        node.colleagues.workers.onLoop { $0.install(view) }
+        node.colleagues.slots.onLoop { $0.install(view) }
         node.results.install(view, after: previous)
         node.colleagues.desk.onLoop { $0.viewInstalled() }
         link(node.colleagues.membership.onLoop { $0.members })
@@ -75,7 +75,7 @@ extension ViewKeeper {
 
     private func joined(_ cluster: ClusterID) {
         node.transport.setIdentity(node.identity, cluster: cluster)
-        node.colleagues.archive.onLoop { $0.joined(cluster) }
+        node.colleagues.registry.onLoop { $0.joined(cluster) }
     }
 
     /// This generation was removed, or called dead, which is final. What it owned belongs to others by now; it steps
@@ -112,7 +112,7 @@ extension ViewKeeper {
         node.transport.setIdentity(identity, cluster: newest.view?.cluster)
         node.fence.returned()
         node.colleagues.queue.onLoop { $0.returned(as: identity) }
-        node.colleagues.workers.onLoop { $0.release() }
+        node.colleagues.slots.onLoop { $0.release() }
         node.colleagues.membership.onLoop { $0.handle(.restart(identity)) }
         membershipChanged()
         setTimer()

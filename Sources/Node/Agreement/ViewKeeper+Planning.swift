@@ -90,11 +90,11 @@ extension ViewKeeper {
         node.setStores(stores)
         node.peers = Dictionary(peers.map { ($0.id.name, $0.id) }, uniquingKeysWith: { first, _ in first })
         node.transport.setPeers(peers)
-        node.colleagues.workers.onLoop { $0.peersChanged() }
+        node.colleagues.slots.onLoop { $0.peersChanged() }
     }
 
     /// What is said about the current view; void in any other.
-    func take(_ new: Evidence) {
+    func receive(_ new: Evidence) {
         guard !evidence.contains(new), evidence.count < Limits.evidence else { return }
         evidence.append(new)
         reconsider()

@@ -56,7 +56,7 @@ extension ViewKeeper {
     /// loop: with the view that is installed here then, and that the others are told of.
     ///
     /// - Parameter givingUp: only copies are missing: the ledgers that have none are given up, and what others still hold of
-    ///   them is adopted (`Replicas+Bequests`).
+    ///   them is adopted (`Replicas+Orphans`).
     func forceView(givingUp: Bool, _ completion: @escaping @Sendable (Result<View, ForceRefusal>) -> Void) {
         guard let view else { return completion(.failure(.noView)) }
         guard forcing == nil else { return completion(.failure(.underWay)) }

@@ -148,7 +148,7 @@ final class ViewKeeper: @unchecked Sendable {
         if let view {
             tell(.installed(view, isVoter: agreement.isVoter))
             // Even before it is known to be current: a node with an empty folder must not begin a cluster beside this one.
-            node.colleagues.archive.onLoop { $0.joined(view.cluster) }
+            node.colleagues.registry.onLoop { $0.joined(view.cluster) }
             if successor != nil { lookForSuccessor() }
         }
         membershipChanged()

@@ -6,8 +6,8 @@ import ApusWire
 
 // What nodes know of themselves and of each other.
 extension Call {
-    static var status: Call<Void, PeerStatus> {
-        .init(.status, from: .acquaintances, .none, .peerStatus, by: \.queue) { queue, _, _ in queue.status() }
+    static var status: Call<Void, NodeStatus> {
+        .init(.status, from: .acquaintances, .none, .nodeStatus, by: \.queue) { queue, _, _ in queue.status() }
     }
 
     /// What a client wants this node to do, and has told another one.
@@ -50,7 +50,8 @@ extension Call {
 
     /// What voters are to know for the next view.
     static var evidence: Call<Evidence, Void> {
-        .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in views.take(evidence) }
+        .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in views.receive(evidence)
+        }
     }
 }
 
@@ -69,7 +70,7 @@ extension Codec {
     }
     static var nodeOrder: Codec<NodeOrder> { .init({ $0.nodeOrder($1) }, { try $0.nodeOrder() }) }
     static var memberRecord: Codec<MemberRecord> { .init({ $0.memberRecord($1) }, { try $0.memberRecord() }) }
-    static var peerStatus: Codec<PeerStatus> { .init({ $0.peerStatus($1) }, { try $0.peerStatus() }) }
+    static var nodeStatus: Codec<NodeStatus> { .init({ $0.nodeStatus($1) }, { try $0.nodeStatus() }) }
     static var scheduleName: Codec<String?> { .init({ $0.scheduleName($1) }, { try $0.scheduleName() }) }
     static var permitRequest: Codec<PermitRequest> { .init({ $0.permitRequest($1) }, { try $0.permitRequest() }) }
     static var permitReply: Codec<PermitReply> { .init({ $0.permitReply($1) }, { try $0.permitReply() }) }

@@ -21,8 +21,8 @@ extension Call {
     }
 
     static var grant: Call<Grant, Void> {
-        .init(.grant, from: .members, .grant, .none, by: \.workers) { workers, grant, victim in
-            workers.granted(grant, by: victim)
+        .init(.grant, from: .members, .grant, .none, by: \.slots) { slots, grant, victim in
+            slots.granted(grant, by: victim)
         }
     }
 
@@ -39,27 +39,27 @@ extension Call {
 
     /// Their outcomes may be forgotten where they ran.
     static var settled: Call<[AttemptID], Void> {
-        .init(.settled, from: .members, .attempts, .none, by: \.workers) { workers, attempts, _ in
-            workers.settled(attempts)
+        .init(.settled, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
+            slots.settled(attempts)
         }
     }
 
     /// Their outcomes are known, and not committed yet: they have to be kept.
     static var noted: Call<[AttemptID], Void> {
-        .init(.noted, from: .members, .attempts, .none, by: \.workers) { workers, attempts, _ in workers.noted(attempts)
+        .init(.noted, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in slots.noted(attempts)
         }
     }
 
     static var stop: Call<[AttemptID], Void> {
-        .init(.stop, from: .members, .attempts, .none, by: \.workers) { workers, attempts, _ in
-            for attempt in attempts { workers.stop(attempt) }
+        .init(.stop, from: .members, .attempts, .none, by: \.slots) { slots, attempts, _ in
+            for attempt in attempts { slots.stop(attempt) }
         }
     }
 
     /// Whether the node still has what it was given.
     static var holds: Call<[AttemptID], HeldAttempts> {
-        .init(.holds, from: .members, .attempts, .heldAttempts, by: \.workers) { workers, attempts, _ in
-            workers.answer(attempts)
+        .init(.holds, from: .members, .attempts, .heldAttempts, by: \.slots) { slots, attempts, _ in
+            slots.answer(attempts)
         }
     }
 

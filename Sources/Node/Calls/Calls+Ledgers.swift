@@ -37,7 +37,7 @@ extension Call {
     /// Keys that move from one home to another; true: they are bound there.
     static var ship: Call<KeyShipment, Bool> {
         .init(.ship, from: .members, .keyShipment, .bool, laterBy: \.queue) { queue, shipment, _, reply in
-            queue.take(shipment, reply)
+            queue.receive(shipment, reply)
         }
     }
 }

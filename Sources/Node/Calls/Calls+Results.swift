@@ -7,7 +7,7 @@ extension Call {
     /// A part of a result to be kept; true: the node has it, and after the last one all of it durably.
     static var keep: Call<KeepRequest, Bool> {
         .init(.keep, from: .members, .keepRequest, .bool, laterIn: \.results) { results, request, _, reply in
-            results.take(request, reply: reply)
+            results.receive(request, reply: reply)
         }
     }
 

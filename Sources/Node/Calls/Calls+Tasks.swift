@@ -36,20 +36,23 @@ extension Call {
     }
 
     /// All open tasks that fit.
-    static var recall: Call<RecallRequest, RecallReply> {
-        .init(.recall, from: .members, .recallRequest, .recallReply, laterBy: \.queue) { queue, request, _, reply in
+    static var recall: Call<CancelAllRequest, CancelAllReply> {
+        .init(.recall, from: .members, .cancelAllRequest, .cancelAllReply, laterBy: \.queue) {
+            queue, request, _, reply in
             queue.recall(request, reply)
         }
     }
 
-    static var wish: Call<WishRequest, WishReply> {
-        .init(.wish, from: .members, .wishRequest, .wishReply, laterBy: \.queue) { queue, request, _, reply in
+    static var wish: Call<TaskChangeRequest, TaskChangeReply> {
+        .init(.wish, from: .members, .taskChangeRequest, .taskChangeReply, laterBy: \.queue) {
+            queue, request, _, reply in
             queue.carryOut(request, reply)
         }
     }
 
-    static var sweep: Call<SweepRequest, SweepReply> {
-        .init(.sweep, from: .members, .sweepRequest, .sweepReply, laterBy: \.queue) { queue, request, _, reply in
+    static var sweep: Call<DeadLetterChangeRequest, DeadLetterChangeReply> {
+        .init(.sweep, from: .members, .deadLetterChangeRequest, .deadLetterChangeReply, laterBy: \.queue) {
+            queue, request, _, reply in
             queue.sweep(request, reply)
         }
     }
@@ -148,12 +151,22 @@ extension Codec {
     static var lookupReply: Codec<LookupReply> { .init({ $0.lookupReply($1) }, { try $0.lookupReply() }) }
     static var listRequest: Codec<ListRequest> { .init({ $0.listRequest($1) }, { try $0.listRequest() }) }
     static var cancelReply: Codec<CancelReply> { .init({ $0.cancelReply($1) }, { try $0.cancelReply() }) }
-    static var wishRequest: Codec<WishRequest> { .init({ $0.wishRequest($1) }, { try $0.wishRequest() }) }
-    static var wishReply: Codec<WishReply> { .init({ $0.wishReply($1) }, { try $0.wishReply() }) }
-    static var recallRequest: Codec<RecallRequest> { .init({ $0.recallRequest($1) }, { try $0.recallRequest() }) }
-    static var recallReply: Codec<RecallReply> { .init({ $0.recallReply($1) }, { try $0.recallReply() }) }
-    static var sweepRequest: Codec<SweepRequest> { .init({ $0.sweepRequest($1) }, { try $0.sweepRequest() }) }
-    static var sweepReply: Codec<SweepReply> { .init({ $0.sweepReply($1) }, { try $0.sweepReply() }) }
+    static var taskChangeRequest: Codec<TaskChangeRequest> {
+        .init({ $0.taskChangeRequest($1) }, { try $0.taskChangeRequest() })
+    }
+    static var taskChangeReply: Codec<TaskChangeReply> {
+        .init({ $0.taskChangeReply($1) }, { try $0.taskChangeReply() })
+    }
+    static var cancelAllRequest: Codec<CancelAllRequest> {
+        .init({ $0.cancelAllRequest($1) }, { try $0.cancelAllRequest() })
+    }
+    static var cancelAllReply: Codec<CancelAllReply> { .init({ $0.cancelAllReply($1) }, { try $0.cancelAllReply() }) }
+    static var deadLetterChangeRequest: Codec<DeadLetterChangeRequest> {
+        .init({ $0.deadLetterChangeRequest($1) }, { try $0.deadLetterChangeRequest() })
+    }
+    static var deadLetterChangeReply: Codec<DeadLetterChangeReply> {
+        .init({ $0.deadLetterChangeReply($1) }, { try $0.deadLetterChangeReply() })
+    }
     static var forwardReply: Codec<ForwardReply> { .init({ $0.forwardReply($1) }, { try $0.forwardReply() }) }
     static var keyedRequest: Codec<KeyedRequest> { .init({ $0.keyedRequest($1) }, { try $0.keyedRequest() }) }
     static var keyedReply: Codec<KeyedReply> { .init({ $0.keyedReply($1) }, { try $0.keyedReply() }) }

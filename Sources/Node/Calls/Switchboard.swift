@@ -12,10 +12,10 @@ final class Switchboard: PeerDelegate {
 
     init(_ node: NodeContext) { self.node = node }
 
-    func received(request frame: Frame, from peer: NodeID, reply: @escaping PeerReply) { take(frame, peer, reply) }
-    func received(message frame: Frame, from peer: NodeID) { take(frame, peer, nil) }
+    func received(request frame: Frame, from peer: NodeID, reply: @escaping PeerReply) { receive(frame, peer, reply) }
+    func received(message frame: Frame, from peer: NodeID) { receive(frame, peer, nil) }
 
-    private func take(_ frame: Frame, _ peer: NodeID, _ reply: PeerReply?) {
+    private func receive(_ frame: Frame, _ peer: NodeID, _ reply: PeerReply?) {
         do throws(WireError) {
             let row = try CallTable.row(of: frame)
             guard isHeard(peer, with: row) else { return turnAway(peer, row.tag, reply) }
@@ -76,11 +76,11 @@ final class Switchboard: PeerDelegate {
         node.linkUp(peer)
         node.missingLinks.closed(to: peer.name)
         // First of all that it hears by this link: what it grants depends on it.
-        node.tell(.serves, actors.workers.taskTypes, to: peer)
+        node.tell(.serves, actors.slots.taskTypes, to: peer)
         actors.desk.onLoop { $0.tellTypes(to: peer) }
         node.fence.linkUp()
         node.views.reconsider()
-        actors.workers.onLoop { $0.peersChanged() }
+        actors.slots.onLoop { $0.peersChanged() }
         actors.queue.onLoop { $0.turn() }
     }
 
@@ -91,7 +91,7 @@ final class Switchboard: PeerDelegate {
         // Before anything else happens here: it may begin the same.
         if reason != .goodbye, reason != .closed { node.suspectWork(of: peer) }
         actors.queue.onLoop { $0.linkDown(peer) }
-        actors.workers.onLoop { $0.peersChanged() }
+        actors.slots.onLoop { $0.peersChanged() }
         actors.membership.onLoop { $0.handle(.connectionLost(peer)) }
     }
 

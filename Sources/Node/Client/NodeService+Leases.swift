@@ -23,7 +23,7 @@ extension NodeService {
         return answer
     }
 
-    private func lease(_ request: LeaseRequest, for visitor: WorkerDesk.Visitor) async -> LeaseAnswer {
+    private func lease(_ request: LeaseRequest, for visitor: WorkerRequests.Visitor) async -> LeaseAnswer {
         let deadline = node.now + request.wait
         var held = request.holding ?? []
         // Between two requests of a busy worker its owners hear nothing new.
@@ -60,7 +60,7 @@ extension NodeService {
 
     /// The client has gone, and perhaps the worker with it.
     private func lose(
-        _ visitor: WorkerDesk.Visitor, _ held: [WorkerLease], _ tasks: [LeasedTask], _ request: LeaseRequest
+        _ visitor: WorkerRequests.Visitor, _ held: [WorkerLease], _ tasks: [LeasedTask], _ request: LeaseRequest
     ) async -> LeaseAnswer {
         await actors.desk.lost(visitor, held, after: request.silence)
         _ = await settle(tasks.map { ($0.lease, .released) })

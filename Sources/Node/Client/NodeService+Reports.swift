@@ -8,7 +8,7 @@ import ApusWire
 /// Reports of the whole cluster, put together from what every node says of itself.
 extension NodeService {
     struct Everybody: Sendable {
-        var answers: [NodeName: PeerStatus]  // Bound: members.
+        var answers: [NodeName: NodeStatus]  // Bound: members.
         var missing: [NodeName]
         var view: View?
         var members: [MemberRecord]
@@ -120,8 +120,8 @@ extension NodeService {
             takeovers: takeovers, losses: losses, letters: letters(all), retention: retention(all), warnings: warnings)
     }
 
-    private func letters(_ all: Everybody) -> PeerStatus.Letters {
-        all.answers.values.map(\.letters).reduce(into: PeerStatus.Letters()) { total, letters in
+    private func letters(_ all: Everybody) -> NodeStatus.Letters {
+        all.answers.values.map(\.letters).reduce(into: NodeStatus.Letters()) { total, letters in
             total.count &+= letters.count
             total.bytes &+= letters.bytes
             total.dropped &+= letters.dropped
@@ -129,8 +129,8 @@ extension NodeService {
         }
     }
 
-    private func retention(_ all: Everybody) -> PeerStatus.Retention {
-        all.answers.values.map(\.retention).reduce(into: PeerStatus.Retention()) { total, retention in
+    private func retention(_ all: Everybody) -> NodeStatus.Retention {
+        all.answers.values.map(\.retention).reduce(into: NodeStatus.Retention()) { total, retention in
             total.outcomes &+= retention.outcomes
             total.outcomeBytes &+= retention.outcomeBytes
             total.cut &+= retention.cut

@@ -223,7 +223,7 @@ extension TaskSnapshot {
     }
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     /// Nil: there is no view.
     var resultHolders: ResultHolders? {
         view.map { view in

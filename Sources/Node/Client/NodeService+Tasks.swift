@@ -82,7 +82,7 @@ extension NodeService {
     private func archived(
         _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isForgotten: Bool
     ) async -> TaskLookup {
-        switch await actors.archive.read(id) {
+        switch await actors.registry.read(id) {
         case .success(let document?): return .archived(document)
         // The one that had it has said that there is nothing left.
         case .success(nil) where isForgotten: return .expired

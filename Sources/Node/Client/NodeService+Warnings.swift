@@ -10,7 +10,7 @@ extension NodeService {
         guard let view = all.view else {
             return [await unreadiness()].compactMap(\.self) + (all.answers[node.name]?.complaints ?? [])
         }
-        let caution = await actors.archive.caution
+        let caution = await actors.registry.caution
         let strangers = await strangers()
         // What all of them say is said once.
         let complaints = Set(all.answers.values.flatMap(\.complaints)).sorted()

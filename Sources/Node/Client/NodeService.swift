@@ -39,7 +39,7 @@ final class NodeService: ClusterService {
     /// Whether nothing has to be looked up before it is accepted, as for most tasks.
     private func isPlain(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.type.hasPrefix(TaskSpec.reservedTypes)
-            && (actors.workers.serves(spec.type) || node.taskTypesOfWorkers.contains(spec.type))
+            && (actors.slots.serves(spec.type) || node.taskTypesOfWorkers.contains(spec.type))
     }
 
     /// The outcomes of two parts of a submission, in the order of the whole.
@@ -92,7 +92,7 @@ final class NodeService: ClusterService {
     /// What any node can run. Nobody can have the cluster's own types run, by whatever way: what it signs would not be its
     /// word any more.
     var taskTypes: [String] {
-        let own = actors.workers.taskTypes
+        let own = actors.slots.taskTypes
         // Nodes post tasks to endpoints as soon as the settings hold, which they do everywhere at once.
         let posted = (settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
         let others = node.taskTypesOfOthers.union(node.taskTypesOfWorkers).union(posted).subtracting(own)
@@ -109,7 +109,7 @@ final class NodeService: ClusterService {
 
     func drain(leave: Bool) async {
         await actors.queue.drain()
-        await actors.workers.drain()
+        await actors.slots.drain()
         if leave { actors.node.stopBecause(NodeCore.askedToLeave) }
     }
 }

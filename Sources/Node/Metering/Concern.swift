@@ -3,7 +3,7 @@ import ApusPrimitives
 /// Something that a node knows to be wrong, for people: what it is, what it means, and what ends it.
 ///
 /// Each stands in `status`, in the log when it begins and ends, and in the metric `apus_concerns`, on which an alert rests. So a new
-/// kind needs only a line in `LocalQueue.concerns`, and one in `Troubleshooting.md` of the manual, which a test compares.
+/// kind needs only a line in `OwnedQueue.concerns`, and one in `Troubleshooting.md` of the manual, which a test compares.
 struct Concern: Equatable, Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case notReady = "not_ready"
@@ -35,11 +35,11 @@ struct Concern: Equatable, Sendable {
     var text: String
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     var concerns: [Concern] {
         let actors = node.colleagues
         let results = (full: node.results.complaints, short: node.results.copyComplaints())
-        let registry = actors.archive.onLoop { $0.isConnected == false ? $0.problem ?? "it does not answer" : nil }
+        let registry = actors.registry.onLoop { $0.isConnected == false ? $0.problem ?? "it does not answer" : nil }
         let workers = workerComplaints
         let found: [(Concern.Kind, [String?])] = [
             (.notReady, [isDraining ? nil : unreadiness]), (.closedLedger, node.replicas.complaints),

@@ -45,19 +45,19 @@ struct NodeFigures: Sendable {
     var workers: WorkerFigures
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     func figures() -> NodeFigures {
         let colleagues = node.colleagues
         let (queues, together) = measureQueues()
         return NodeFigures(
             counted: node.meters.onLoop, queues: queues, queuesTogether: together, tables: tables,
             counters: owner.counters, keys: owner.keys,
-            stolen: colleagues.workers.onLoop { $0.stolenCount },
-            busySlots: colleagues.workers.onLoop { $0.running.count },
+            stolen: colleagues.slots.onLoop { $0.stolenCount },
+            busySlots: colleagues.slots.onLoop { $0.running.count },
             members: colleagues.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
             reachesMajority: node.fence.isValid, journal: node.ledgers.status,
             syncTimes: node.ledgers.journal.syncTimes,
-            isRegistryConnected: colleagues.archive.onLoop { $0.isConnected },
+            isRegistryConnected: colleagues.registry.onLoop { $0.isConnected },
             unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
             registryNeed: node.outcomes.need.bytes(at: node.now),
             links: node.peers.values.count { node.isLinked($0) }, missingLinks: missingLinks.count,

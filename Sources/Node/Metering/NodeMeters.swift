@@ -9,7 +9,7 @@ final class NodeMeters: Sendable {
     /// What happens on the loop.
     struct OfLoop: Sendable {
         var tasks: TaskMeter
-        /// Of the queue: see `LocalQueue+Turns`.
+        /// Of the queue: see `OwnedQueue+Turns`.
         var turns: UInt64 = 0
         var takeovers: UInt64 = 0
         var recovered: UInt64 = 0
@@ -80,7 +80,7 @@ extension NodeService {
     }
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     /// All that was decided since the last time, for the journal.
     func takeUnwritten() -> [JournalRecord] {
         let records = owner.takeUnwritten()

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-extension LocalQueue {
+extension OwnedQueue {
     /// All tables of this node that clients, peers or time can fill, ascending by name. `Metrics.md` of the manual says what they are.
     var tables: [TableFigure] {
         let actors = node.colleagues

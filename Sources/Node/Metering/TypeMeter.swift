@@ -44,7 +44,7 @@ struct TypeMeter: Sendable {
     }
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     func typeFigures() -> [TypeFigures] {
         var running: [String: UInt64] = [:]
         for ledger in owner.ownedLedgers {

@@ -77,7 +77,7 @@ final class CreditLender: @unchecked Sendable {
         }
         claimants[claimant] = (claim.number, reply)
         var answers: [QueueHome.Answer] = []
-        home.take(claim, by: owner, at: node.now, into: &answers)
+        home.receive(claim, by: owner, at: node.now, into: &answers)
         tell(answers)
     }
 

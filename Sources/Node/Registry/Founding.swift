@@ -93,7 +93,7 @@ final class Founding: @unchecked Sendable {
             // It is not forgotten if the registry is.
             hasHeardOfCluster = true
             awaited = claim.id
-        case .failure(let error): node.colleagues.archive.onLoop { $0.answered(.cluster, .failure(error)) }
+        case .failure(let error): node.colleagues.registry.onLoop { $0.answered(.cluster, .failure(error)) }
         }
     }
 

@@ -132,7 +132,7 @@ final class OutcomeWriter: @unchecked Sendable {
 
     private func wrote(_ id: TaskID, _ token: Token, _ result: Result<WriteOutcome, RegistryError>) {
         underWay -= 1
-        node.colleagues.archive.onLoop { $0.answered(.result, result.map { _ in true }) }
+        node.colleagues.registry.onLoop { $0.answered(.result, result.map { _ in true }) }
         switch result {
         case .success:
             if written.isEmpty { node.scheduler.execute { [self] in tellWritten() } }

@@ -15,8 +15,8 @@ final class Replicas: @unchecked Sendable {
     var offers: Set<LedgerID> = []  // Bound: `replicas`.
     /// Up to where the tail was offered to the present primary.
     private var offeredUpTo: [LedgerID: UInt64] = [:]  // Bound: `replicas`.
-    /// Copies all of which is offered: see `Replicas+Bequests`.
-    var bequests: [LedgerID: Bequest] = [:]  // Bound: `replicas`.
+    /// Copies all of which is offered: see `Replicas+Orphans`.
+    var bequests: [LedgerID: OrphanedCopy] = [:]  // Bound: `replicas`.
     /// In which term the ledger is known to have had all that the copy here holds.
     var reconciled: [LedgerID: Term] = [:]  // Bound: ledgers of the view.
     /// Ledgers of which the journal holds what cannot be read, until a whole copy comes. See `StoredJournal`.

@@ -98,7 +98,7 @@ final class ResultStore: @unchecked Sendable {
     // MARK: Keeping
 
     /// A part of a result, from the node that has run the task.
-    func take(_ request: KeepRequest, reply: @escaping @Sendable (Bool) -> Void) {
+    func receive(_ request: KeepRequest, reply: @escaping @Sendable (Bool) -> Void) {
         guard compared[request.id] == nil else { return reply(false) }
         if kept[request.id] != nil {
             renew(request.id)

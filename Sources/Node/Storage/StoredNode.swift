@@ -147,7 +147,7 @@ package struct StoredNode: Sendable {
         let files = try volume.list()
         try volume.performNow(files.filter(ResultFile.isLeftOver).map { .remove($0) })
         results = files
-        workerTypes = WorkerTypes(try volume.read(WorkerDesk.file, upTo: Limits.workerTypesBytes) ?? [])
+        workerTypes = WorkerTypes(try volume.read(WorkerRequests.file, upTo: Limits.workerTypesBytes) ?? [])
     }
 }
 

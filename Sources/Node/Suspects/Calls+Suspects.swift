@@ -5,7 +5,7 @@ import ApusWire
 extension Call {
     /// What ran at a node that has just ended.
     static var suspects: Call<[UInt64], Void> {
-        .init(.suspects, from: .members, .array(of: .number, upTo: Limits.suspects, "suspects"), .none, by: \.workers) {
+        .init(.suspects, from: .members, .array(of: .number, upTo: Limits.suspects, "suspects"), .none, by: \.slots) {
             workers, digests, _ in
             workers.node.suspects?.add(digests)
         }

@@ -4,13 +4,13 @@ import ApusWire
 // What nodes ask each other while somebody watches the cluster.
 extension Call {
     static var pulse: Call<Void, NodePulse> {
-        .init(.pulse, from: .members, .none, .nodePulse, in: \.chronicle) { chronicle, _, _ in chronicle.pulse() }
+        .init(.pulse, from: .members, .none, .nodePulse, in: \.activity) { activity, _, _ in activity.pulse() }
     }
 
     /// So many seconds of the past.
     static var moments: Call<UInt64, [NodeMoment]> {
-        .init(.moments, from: .members, .number, .nodeMoments, in: \.chronicle) { chronicle, seconds, _ in
-            chronicle.past(Int(clamping: seconds))
+        .init(.moments, from: .members, .number, .nodeMoments, in: \.activity) { activity, seconds, _ in
+            activity.past(Int(clamping: seconds))
         }
     }
 }

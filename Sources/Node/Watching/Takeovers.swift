@@ -35,7 +35,7 @@ struct Takeovers {
     }
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     var toldTakeovers: [Takeover] {
         takeovers.told { ledger, term in owner.term(of: ledger) == term ? owner.openCount(of: ledger) : nil }
     }

@@ -35,7 +35,7 @@ extension NodeService {
     }
 }
 
-extension LocalQueue {
+extension OwnedQueue {
     /// Tasks wait for a worker that should have come by now.
     var unservedTypes: [String] {
         let declared = node.colleagues.desk.onLoop { $0.types.all }.filter {

@@ -152,8 +152,8 @@ public struct KeyBindings: Sendable {
     }
 
     private mutating func count(_ name: PackedName, _ change: Int) {
-        if case .key(let key) = name, Bequest.isMark(KeyName(key: key)) { return }
-        if case .ordered(let name) = name, Bequest.isMark(name) { return }
+        if case .key(let key) = name, OrphanedCopy.isMark(KeyName(key: key)) { return }
+        if case .ordered(let name) = name, OrphanedCopy.isMark(name) { return }
         cost += change * Self.cost(of: name)
     }
 

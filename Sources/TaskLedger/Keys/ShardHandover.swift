@@ -151,7 +151,7 @@ extension TaskOwner {
     ///
     /// - Parameter request: `accepted(request)` follows once they are committed.
     /// - Returns: false if this node is not the primary of that ledger.
-    public mutating func take(_ shipment: KeyShipment, request: UInt64) -> Bool {
+    public mutating func receive(_ shipment: KeyShipment, request: UInt64) -> Bool {
         guard let index = index(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
         record(.bound(shipment.bindings), in: index)
         ledgers[index].primary.whenCommitted(.accepted(request: request))

@@ -76,7 +76,7 @@ public enum ReplicaReply: Hashable, Sendable {
 public struct OfferRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var tail: [LedgerEntry]
-    /// In which ledger it was committed, if that is none any more or has another history: see `Bequest`.
+    /// In which ledger it was committed, if that is none any more or has another history: see `OrphanedCopy`.
     public var bequeather: LedgerID?
 
     public init(ledger: LedgerID, tail: [LedgerEntry], bequeather: LedgerID? = nil) {

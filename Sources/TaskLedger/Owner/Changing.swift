@@ -2,7 +2,7 @@ public import ApusPrimitives
 import DequeModule
 
 /// What a client wants of a task that does not run.
-public enum TaskWish: Hashable, Sendable {
+public enum TaskChange: Hashable, Sendable {
     /// Of a task that waits: another priority, or another time from now in milliseconds (0: at once). Nil stays as it
     /// is.
     case change(priority: Priority?, delay: UInt64?)
@@ -13,7 +13,7 @@ public enum TaskWish: Hashable, Sendable {
 }
 
 /// What came of a wish.
-public enum WishDecision: UInt8, Hashable, Sendable, CaseIterable {
+public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case done = 1
     case unknown
     /// An executor has it.
@@ -49,8 +49,8 @@ public enum WishDecision: UInt8, Hashable, Sendable, CaseIterable {
 extension TaskOwner {
     /// - Parameter request: `accepted(request)` follows once the decision is committed, if it is `done`.
     public mutating func carryOut(
-        _ wish: TaskWish, for id: TaskID, request: UInt64, at now: Instant, timestamp: Timestamp
-    ) -> WishDecision {
+        _ wish: TaskChange, for id: TaskID, request: UInt64, at now: Instant, timestamp: Timestamp
+    ) -> TaskChangeDecision {
         guard let index = index(of: id) else { return .unknown }
         reach(id, in: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
@@ -65,8 +65,8 @@ extension TaskOwner {
     }
 
     private func refusal(
-        of wish: TaskWish, for record: TaskRecord, in index: Int, at now: Instant
-    ) -> WishDecision? {
+        of wish: TaskChange, for record: TaskRecord, in index: Int, at now: Instant
+    ) -> TaskChangeDecision? {
         guard isTellable(record), !record.owesCallback else { return .unsettled }
         let isChange = if case .change = wish { true } else { false }
         if record.spec.isWorkflow || !isChange && isHeldByWorkflow(record, in: index) { return .inWorkflow }

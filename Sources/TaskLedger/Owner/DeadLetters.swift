@@ -9,7 +9,7 @@ public import ApusPrimitives
 /// A ledger that was taken over is not drained as long as it has some.
 extension TaskOwner {
     /// In the order in which they failed.
-    struct Letter: Ordered, Comparable {
+    struct DeadLetter: Ordered, Comparable {
         var failedAt: Timestamp
         var id: TaskID
 
@@ -18,11 +18,11 @@ extension TaskOwner {
             id = record.id
         }
 
-        var key: Letter { self }
-        static func < (a: Letter, b: Letter) -> Bool { (a.failedAt, a.id) < (b.failedAt, b.id) }
+        var key: DeadLetter { self }
+        static func < (a: DeadLetter, b: DeadLetter) -> Bool { (a.failedAt, a.id) < (b.failedAt, b.id) }
     }
 
-    public struct LetterSummary: Sendable, Hashable {
+    public struct DeadLetterSummary: Sendable, Hashable {
         public var count: Int
         public var cost: Int
         /// When the oldest one failed.
@@ -31,9 +31,9 @@ extension TaskOwner {
         public var dropped: UInt64
     }
 
-    public var letters: LetterSummary {
+    public var letters: DeadLetterSummary {
         let oldest = ledgers.compactMap(\.letters.first?.failedAt).min()
-        return LetterSummary(
+        return DeadLetterSummary(
             count: ledgers.reduce(0) { $0 + $1.primary.state.letterCount },
             cost: ledgers.reduce(0) { $0 + $1.primary.state.letterCost }, oldest: oldest,
             dropped: counters.lettersDropped)
@@ -68,9 +68,9 @@ extension TaskOwner {
         public private(set) var left = 0
         public fileprivate(set) var isOver = false
         fileprivate var ledger: LedgerID?
-        fileprivate var last: Letter?
+        fileprivate var last: DeadLetter?
         /// The newest one that was there when the sweep came to the ledger: those that fail again are not run again.
-        fileprivate var end: Letter?
+        fileprivate var end: DeadLetter?
 
         public init() {}
 
@@ -81,7 +81,7 @@ extension TaskOwner {
     ///
     /// - Parameter request: makes one for each ledger that a step concerns: `accepted(request)` follows once its part is
     ///   committed.
-    public mutating func sweepLetters(
+    public mutating func changeDeadLetters(
         _ sweep: inout Sweep, isPurge: Bool, at now: Instant, timestamp: Timestamp, request: () -> UInt64,
         where fits: (TaskRecord) -> Bool
     ) {
@@ -113,8 +113,8 @@ extension TaskOwner {
     }
 
     mutating func letterGoes(_ record: TaskRecord, in index: Int) {
-        ledgers[index].letters.remove(Letter(record).key)
-        ledgers[index].archivedLetters.remove(Letter(record).key)
+        ledgers[index].letters.remove(DeadLetter(record).key)
+        ledgers[index].archivedLetters.remove(DeadLetter(record).key)
         ledgers[index].unwrittenLetters.remove(record.id)
     }
 

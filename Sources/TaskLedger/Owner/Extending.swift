@@ -35,7 +35,7 @@ extension TaskOwner {
             return .done
         }
         // It was taken over a moment ago, and not all of its tasks are known yet: they may have such names.
-        guard ledgers[index].passage == nil else { return .full }
+        guard ledgers[index].inheritance == nil else { return .full }
         let members = (ledgers[index].workflows[root]?.members ?? []).compactMap { ledgers[index].primary.state[$0] }
         let parts = members.compactMap(\.spec.workflow)
         guard !record.status.isFinal, record.failedBy == nil, !record.isCancelRequested,

@@ -57,7 +57,7 @@ extension TaskOwner {
     /// A task has ended, and nobody else knows it yet.
     mutating func keepEnd(of record: TaskRecord, in index: Int) {
         if record.isLetter {
-            ledgers[index].letters.insert(Letter(record))
+            ledgers[index].letters.insert(DeadLetter(record))
             ledgers[index].unwrittenLetters.insert(record.id)
         } else {
             ledgers[index].unwritten.insert(record.id)
@@ -94,7 +94,7 @@ extension TaskOwner {
 
     /// Nobody needs the record any more.
     private mutating func mayGo(_ record: TaskRecord, in index: Int) {
-        guard !record.isLetter else { return ledgers[index].archivedLetters.insert(Letter(record)) }
+        guard !record.isLetter else { return ledgers[index].archivedLetters.insert(DeadLetter(record)) }
         ledgers[index].archived.append(record.id)
         if record.result?.detached != nil { ledgers[index].archivedFiles.insert(record.id) }
     }

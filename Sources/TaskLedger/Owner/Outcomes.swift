@@ -43,7 +43,7 @@ public struct AttemptReport: Hashable, Sendable {
 /// will: the task has its outcome (a second one is counted), or a later attempt is known. A task that this owner does not
 /// know is not settled: another owner's tail may still bring it.
 extension TaskOwner {
-    public mutating func take(
+    public mutating func receive(
         _ report: AttemptReport, from executor: NodeID, at now: Instant, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
     ) {
@@ -56,7 +56,7 @@ extension TaskOwner {
             return
         }
         // It comes again: the end of a workflow's task is later than all before it, and those are not all known.
-        if ledgers[index].passage != nil, record.spec.workflow != nil { return }
+        if ledgers[index].inheritance != nil, record.spec.workflow != nil { return }
         #if PLANTED_BUGS
         if PlantedBug.isActive(.secondOutcomeTaken), record.status.isFinal, case .completed(let result) = report.outcome
         {

@@ -104,7 +104,7 @@ public struct DurabilityMark: Hashable, Sendable {
 /// An owner cannot be copied. The compiler would else copy all of it for some reads, and count a reference to each part.
 ///
 /// Files: Submission, KeyedSubmission, Firing, Releasing, Workflows, Extending, Callbacks, Starting, Granting, Workers, Progress, Outcomes,
-/// Cancelling, Changing, Forgetting, DeadLetters, Alarms, Takeover, Adopting, Passage, ShardHandover, Resting, Upkeep, Room, Queries, QueueRules, TypeGates, QueueMeter, Credits, Explaining
+/// Cancelling, Changing, Forgetting, DeadLetters, Alarms, Takeover, Adopting, Inheritance, ShardHandover, Resting, Upkeep, Room, Queries, QueueRules, TypeGates, QueueMeter, Credits, Explaining
 /// are extensions, one per concern.
 public struct TaskOwner: ~Copyable, Sendable {
     /// What happens once an entry is committed.
@@ -131,7 +131,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         /// The newest task that was there already when this node became its primary.
         var inheritedUpTo: TaskID?
         /// Nil: all of those are gone through.
-        var passage: Passage?
+        var inheritance: Inheritance?
         /// Offered by replicas, to be adopted after that.
         var postponed: [[LedgerEntry]] = []
         /// What was there then is committed.
@@ -153,9 +153,9 @@ public struct TaskOwner: ~Copyable, Sendable {
         /// Up to where these were looked at for those that were kept long enough.
         var sweptOutcomes = 0
         /// See `DeadLetters`.
-        var letters = SortedChunks<Letter>()  // Bound: tasks of the ledger.
+        var letters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
         /// Those of them that may be forgotten.
-        var archivedLetters = SortedChunks<Letter>()  // Bound: tasks of the ledger.
+        var archivedLetters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
         /// Those of them whose outcome the registry lacks.
         var unwrittenLetters: Set<TaskID> = []  // Bound: tasks of the ledger.
         /// Ended tasks whose outcome the registry still lacks, but for dead letters.

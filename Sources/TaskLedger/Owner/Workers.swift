@@ -236,7 +236,7 @@ extension TaskOwner {
     /// How an attempt of a worker ended. `accepted(request)` follows once what that led to is committed.
     ///
     /// - Returns: false: this node cannot decide about it, or not yet.
-    public mutating func take(
+    public mutating func receive(
         _ report: AttemptReport, of holder: NodeID, request: UInt64, at now: Instant, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
     ) -> Bool {
@@ -244,7 +244,7 @@ extension TaskOwner {
         guard let index = index(of: attempt.ledger) else { return false }
         reach(attempt.id, in: index)
         if let record = ledgers[index].primary.state[attempt.id] {
-            if ledgers[index].passage != nil, record.spec.workflow != nil { return false }
+            if ledgers[index].inheritance != nil, record.spec.workflow != nil { return false }
             if let lease = record.lease, lease.token == attempt.token {
                 guard lease.holder == holder else {
                     // Somebody else has it, and has not said so.
@@ -256,7 +256,7 @@ extension TaskOwner {
                 stopWatching(attempt.id, in: index)
             }
         }
-        take(report, from: holder, at: now, timestamp: timestamp, into: &effects)
+        receive(report, from: holder, at: now, timestamp: timestamp, into: &effects)
         whenCommitted(request, in: attempt.ledger)
         return true
     }

@@ -99,7 +99,7 @@ extension TaskOwner {
     public mutating func advanceWorkflows(at now: Instant, timestamp: Timestamp, microseconds: UInt64) {
         for root in stirred.sorted() {
             // It has to know all of its tasks.
-            if let index = index(of: root), ledgers[index].passage != nil { continue }
+            if let index = index(of: root), ledgers[index].inheritance != nil { continue }
             stirred.remove(root)
             guard let index = index(of: root), let record = ledgers[index].primary.state[root], !record.status.isFinal,
                 case .root(let plan) = record.spec.workflow?.role
@@ -128,7 +128,7 @@ extension TaskOwner {
     /// What is known of a workflow; nil: this node does not own it, or does not know all of its tasks yet.
     public func workflow(_ root: TaskID) -> [TaskRecord]? {
         guard let index = index(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow,
-            ledgers[index].passage == nil
+            ledgers[index].inheritance == nil
         else {
             return nil
         }
@@ -214,7 +214,7 @@ extension TaskOwner {
             let forwards = false
             #endif
             for step in completed.sorted(by: { forwards ? ends($0, before: $1) : ends($1, before: $0) }) {
-                guard let errand = step.spec.workflow?.compensation else { continue }
+                guard let followUp = step.spec.workflow?.compensation else { continue }
                 if let known = members.first(where: { $0.spec.workflow?.role == .compensation(step.id) }) {
                     #if PLANTED_BUGS
                     if PlantedBug.isActive(.undoneAtOnce) { continue }
@@ -223,7 +223,7 @@ extension TaskOwner {
                     continue
                 }
                 accept(
-                    errand, ref: step.spec.workflow?.ref ?? "", .compensation(step.id), after: [step.id], on: &owner)
+                    followUp, ref: step.spec.workflow?.ref ?? "", .compensation(step.id), after: [step.id], on: &owner)
                 return false
             }
             return true
@@ -243,7 +243,7 @@ extension TaskOwner {
                     if !hasEnded(known) { isOver = false }
                 } else {
                     accept(
-                        callback.errand, ref: callback.occasion.name, .callback(callback.occasion),
+                        callback.followUp, ref: callback.occasion.name, .callback(callback.occasion),
                         after: Array(leaves), on: &owner)
                     isOver = false
                 }
@@ -252,12 +252,12 @@ extension TaskOwner {
         }
 
         private func accept(
-            _ errand: Errand, ref: String, _ role: WorkflowPart.Role, after parents: [TaskID],
+            _ followUp: FollowUp, ref: String, _ role: WorkflowPart.Role, after parents: [TaskID],
             on owner: inout TaskOwner
         ) {
             var spec = TaskSpec(
-                type: errand.type, payload: errand.payload, priority: errand.priority, queue: errand.queue,
-                retry: errand.retry, timeout: errand.timeout,
+                type: followUp.type, payload: followUp.payload, priority: followUp.priority, queue: followUp.queue,
+                retry: followUp.retry, timeout: followUp.timeout,
                 dependencies: TaskDependencies(parents: parents, onFailure: .run))
             spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
             let id = owner.ids.next(for: owner.ledgers[index].primary.id, microseconds: microseconds)

@@ -52,7 +52,8 @@ extension TaskOwner {
     }
 
     /// The home's answer to the claim that was sent at `sent`; nil: none came.
-    public mutating func take(_ loan: CreditLoan?, of queue: String, number: UInt64, sent: Instant, at now: Instant) {
+    public mutating func receive(_ loan: CreditLoan?, of queue: String, number: UInt64, sent: Instant, at now: Instant)
+    {
         guard limits.accept(loan, of: queue, number: number, sent: sent, at: now) else { return }
         reconsider(queue)
         dropOldCredits(at: now)

@@ -96,7 +96,8 @@ public struct QueueHome: Sendable {
     /// The node serves nothing any more.
     public mutating func clear() { self = QueueHome() }
 
-    public mutating func take(_ claim: CreditClaim, by owner: NodeID, at now: Instant, into answers: inout [Answer]) {
+    public mutating func receive(_ claim: CreditClaim, by owner: NodeID, at now: Instant, into answers: inout [Answer])
+    {
         guard var queue = queues[claim.queue] else {
             let waiter = Waiter(owner: owner, number: claim.number, wanted: 0, until: now)
             return answers.append(Self.refusal(waiter, claim.queue, .noHome))

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
 /// A task that is enqueued later, by a workflow.
-public struct Errand: Hashable, Sendable {
+public struct FollowUp: Hashable, Sendable {
     public var type: String
     public var payload: [UInt8]
     public var queue: String
@@ -44,11 +44,11 @@ public struct WorkflowPlan: Hashable, Sendable {
 
     public struct Callback: Hashable, Sendable {
         public var occasion: Occasion
-        public var errand: Errand
+        public var followUp: FollowUp
 
-        public init(_ occasion: Occasion, _ errand: Errand) {
+        public init(_ occasion: Occasion, _ followUp: FollowUp) {
             self.occasion = occasion
-            self.errand = errand
+            self.followUp = followUp
         }
     }
 
@@ -62,7 +62,7 @@ public struct WorkflowPlan: Hashable, Sendable {
         self.callbacks = callbacks
     }
 
-    var cost: Int { callbacks.reduce(16) { $0 + $1.errand.cost } }
+    var cost: Int { callbacks.reduce(16) { $0 + $1.followUp.cost } }
 }
 
 /// What a task is in its workflow.
@@ -82,9 +82,9 @@ public struct WorkflowPart: Hashable, Sendable {
     public var ref: String
     public var role: Role
     /// What undoes this step, should another one fail.
-    public var compensation: Errand?
+    public var compensation: FollowUp?
 
-    public init(workflow: TaskID, ref: String, role: Role, compensation: Errand? = nil) {
+    public init(workflow: TaskID, ref: String, role: Role, compensation: FollowUp? = nil) {
         self.workflow = workflow
         self.ref = ref
         self.role = role
@@ -104,7 +104,7 @@ public struct WorkflowPart: Hashable, Sendable {
         var copy = self
         copy.compensation?.payload = []
         if case .root(var plan) = role {
-            for index in plan.callbacks.indices { plan.callbacks[index].errand.payload = [] }
+            for index in plan.callbacks.indices { plan.callbacks[index].followUp.payload = [] }
             copy.role = .root(plan)
         }
         return copy

@@ -127,7 +127,7 @@ public struct TieBreaker: Sendable {
             effects.append(.changed)
         case .installed(let view, let isVoter): install(view, isVoter: isVoter, at: now)
         case .claim(let number, let mark): claim(number, mark, into: &effects)
-        case .answered(let query, let name): take(query, name, at: now, into: &effects)
+        case .answered(let query, let name): receive(query, name, at: now, into: &effects)
         case .tick: break
         }
         act(at: now, into: &effects)
@@ -190,7 +190,7 @@ public struct TieBreaker: Sendable {
         if !isAsked { ask(.claim(number: number, mark: mark), number, myself, Limits.claimTTL, into: &effects) }
     }
 
-    private mutating func take(
+    private mutating func receive(
         _ query: Query, _ name: NodeName?, at now: Instant, into effects: inout [Effect]
     ) {
         // Nil: it was put to a store that is not the one of now, or to a connection that is gone.

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
 /// Open tasks that are to be cancelled: all that fit. Of `filter` the limit does not matter.
-public struct RecallRequest: Hashable, Sendable {
+public struct CancelAllRequest: Hashable, Sendable {
     /// Only tells how many there are.
     public var isTrial: Bool
     public var filter: ListRequest
@@ -12,7 +12,7 @@ public struct RecallRequest: Hashable, Sendable {
     }
 }
 
-public struct RecallReply: LedgerAnswer, Hashable {
+public struct CancelAllReply: LedgerAnswer, Hashable {
     /// They will not run.
     public var cancelled: UInt64
     /// They run, and were asked to stop.
@@ -35,12 +35,12 @@ public struct RecallReply: LedgerAnswer, Hashable {
 }
 
 extension ByteWriter {
-    public mutating func recallRequest(_ value: RecallRequest) {
+    public mutating func cancelAllRequest(_ value: CancelAllRequest) {
         bool(value.isTrial)
         listRequest(value.filter)
     }
 
-    public mutating func recallReply(_ value: RecallReply) {
+    public mutating func cancelAllReply(_ value: CancelAllReply) {
         varint(value.cancelled)
         varint(value.requested)
         optional(value.stoppedAt) { $0.taskID($1) }
@@ -50,12 +50,12 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    public mutating func recallRequest() throws(WireError) -> RecallRequest {
-        RecallRequest(isTrial: try bool(), filter: try listRequest())
+    public mutating func cancelAllRequest() throws(WireError) -> CancelAllRequest {
+        CancelAllRequest(isTrial: try bool(), filter: try listRequest())
     }
 
-    public mutating func recallReply() throws(WireError) -> RecallReply {
-        RecallReply(
+    public mutating func cancelAllReply() throws(WireError) -> CancelAllReply {
+        CancelAllReply(
             cancelled: try varint(), requested: try varint(),
             stoppedAt: try optional { reader throws(WireError) in try reader.taskID() }, isCommitted: try bool(),
             covered: try onlyCovered())

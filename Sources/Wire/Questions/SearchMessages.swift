@@ -29,10 +29,10 @@ extension Bound {
 
 /// Dead letters that fit a `ListRequest`, by what they have in common.
 public struct GroupsReply: LedgerAnswer, Hashable {
-    public var groups: LetterGroups
+    public var groups: DeadLetterGroups
     public var covered: Set<LedgerID>?
 
-    public init(groups: LetterGroups, covered: Set<LedgerID>? = nil) {
+    public init(groups: DeadLetterGroups, covered: Set<LedgerID>? = nil) {
         self.groups = groups
         self.covered = covered
     }
@@ -70,7 +70,7 @@ extension ByteWriter {
         covered(1, value.covered)
     }
 
-    public mutating func letterGroups(_ value: LetterGroups) {
+    public mutating func letterGroups(_ value: DeadLetterGroups) {
         varint(UInt64(max(0, value.searched)))
         array(value.groups) { writer, group in
             writer.optional(group.likeness.error) { $0.string($1) }
@@ -132,24 +132,24 @@ extension ByteReader {
         GroupsReply(groups: try letterGroups(), covered: try onlyCovered())
     }
 
-    public mutating func letterGroups() throws(WireError) -> LetterGroups {
+    public mutating func letterGroups() throws(WireError) -> DeadLetterGroups {
         let searched = Int(try number(upTo: UInt64(Int32.max), "dead letters"))
         let groups = try array(upTo: 2 * Limits.letterGroups + 1, "groups") { reader throws(WireError) in
-            let likeness = LetterGroup.Likeness(
+            let likeness = DeadLetterGroup.Likeness(
                 error: try reader.optional { reader throws(WireError) in
                     try reader.string(upTo: Limits.nameBytes, "error")
                 },
                 message: try reader.optional { reader throws(WireError) in
                     try reader.string(upTo: Limits.errorFilterBytes, "pattern")
                 })
-            let group = LetterGroup(
+            let group = DeadLetterGroup(
                 likeness, count: Int(try reader.number(upTo: UInt64(Int32.max), "dead letters")),
                 queues: try reader.groupNames(), taskTypes: try reader.groupNames(), newest: try reader.timestamp(),
                 oldest: try reader.timestamp(), sample: try reader.taskID())
             try reader.skipFields()
             return group
         }
-        return LetterGroups(groups, searched: searched)
+        return DeadLetterGroups(groups, searched: searched)
     }
 
     private mutating func groupNames() throws(WireError) -> Set<String> {

@@ -18,29 +18,29 @@ public struct Inspection: Hashable, Sendable {
     }
 }
 
-public struct WishRequest: Hashable, Sendable {
+public struct TaskChangeRequest: Hashable, Sendable {
     public var task: TaskID
-    public var wish: TaskWish
+    public var wish: TaskChange
 
-    public init(task: TaskID, wish: TaskWish) {
+    public init(task: TaskID, wish: TaskChange) {
         self.task = task
         self.wish = wish
     }
 }
 
-public struct WishReply: Hashable, Sendable {
-    public var decision: WishDecision
+public struct TaskChangeReply: Hashable, Sendable {
+    public var decision: TaskChangeDecision
     /// Afterwards; nil as well if that is not committed, and will not be told.
     public var record: TaskRecord?
 
-    public init(decision: WishDecision, record: TaskRecord?) {
+    public init(decision: TaskChangeDecision, record: TaskRecord?) {
         self.decision = decision
         self.record = record
     }
 }
 
 /// Dead letters to be run again, or forgotten. Of `filter` statuses, limit and cursor do not matter.
-public struct SweepRequest: Hashable, Sendable {
+public struct DeadLetterChangeRequest: Hashable, Sendable {
     public var isPurge: Bool
     public var filter: ListRequest
 
@@ -50,7 +50,7 @@ public struct SweepRequest: Hashable, Sendable {
     }
 }
 
-public struct SweepReply: LedgerAnswer, Hashable {
+public struct DeadLetterChangeReply: LedgerAnswer, Hashable {
     public var done: UInt64
     /// Others that fit: there is no room for them now.
     public var left: UInt64
@@ -112,7 +112,7 @@ extension ByteWriter {
         }
     }
 
-    public mutating func wishRequest(_ value: WishRequest) {
+    public mutating func taskChangeRequest(_ value: TaskChangeRequest) {
         taskID(value.task)
         switch value.wish {
         case .change(let priority, let delay):
@@ -124,17 +124,17 @@ extension ByteWriter {
         }
     }
 
-    public mutating func wishReply(_ value: WishReply) {
+    public mutating func taskChangeReply(_ value: TaskChangeReply) {
         uint8(value.decision.rawValue)
         optional(value.record) { $0.taskRecord($1) }
     }
 
-    public mutating func sweepRequest(_ value: SweepRequest) {
+    public mutating func deadLetterChangeRequest(_ value: DeadLetterChangeRequest) {
         bool(value.isPurge)
         listRequest(value.filter)
     }
 
-    public mutating func sweepReply(_ value: SweepReply) {
+    public mutating func deadLetterChangeReply(_ value: DeadLetterChangeReply) {
         varint(value.done)
         varint(value.left)
         bool(value.isCommitted)
@@ -178,34 +178,35 @@ extension ByteReader {
         }
     }
 
-    public mutating func wishRequest() throws(WireError) -> WishRequest {
+    public mutating func taskChangeRequest() throws(WireError) -> TaskChangeRequest {
         let task = try taskID()
         switch try uint8() {
         case 1:
-            return WishRequest(
+            return TaskChangeRequest(
                 task: task,
                 wish: .change(
                     priority: try optional { reader throws(WireError) in try reader.priority() },
                     delay: try optional { reader throws(WireError) in
                         try reader.number(upTo: UInt64(Limits.horizonSeconds) * 1000, "delay")
                     }))
-        case 2: return WishRequest(task: task, wish: .retry)
-        case 3: return WishRequest(task: task, wish: .purge)
+        case 2: return TaskChangeRequest(task: task, wish: .retry)
+        case 3: return TaskChangeRequest(task: task, wish: .purge)
         default: throw .invalid("wish")
         }
     }
 
-    public mutating func wishReply() throws(WireError) -> WishReply {
-        guard let decision = WishDecision(rawValue: try uint8()) else { throw .invalid("decision") }
-        return WishReply(
+    public mutating func taskChangeReply() throws(WireError) -> TaskChangeReply {
+        guard let decision = TaskChangeDecision(rawValue: try uint8()) else { throw .invalid("decision") }
+        return TaskChangeReply(
             decision: decision, record: try optional { reader throws(WireError) in try reader.taskRecord() })
     }
 
-    public mutating func sweepRequest() throws(WireError) -> SweepRequest {
-        SweepRequest(isPurge: try bool(), filter: try listRequest())
+    public mutating func deadLetterChangeRequest() throws(WireError) -> DeadLetterChangeRequest {
+        DeadLetterChangeRequest(isPurge: try bool(), filter: try listRequest())
     }
 
-    public mutating func sweepReply() throws(WireError) -> SweepReply {
-        SweepReply(done: try varint(), left: try varint(), isCommitted: try bool(), covered: try onlyCovered())
+    public mutating func deadLetterChangeReply() throws(WireError) -> DeadLetterChangeReply {
+        DeadLetterChangeReply(
+            done: try varint(), left: try varint(), isCommitted: try bool(), covered: try onlyCovered())
     }
 }

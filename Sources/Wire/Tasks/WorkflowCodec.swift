@@ -18,7 +18,7 @@ public struct ExtensionRequest: Hashable, Sendable {
 }
 
 extension ByteWriter {
-    private mutating func errand(_ value: Errand) {
+    private mutating func followUp(_ value: FollowUp) {
         string(value.type)
         byteString(value.payload)
         string(value.queue)
@@ -37,7 +37,7 @@ extension ByteWriter {
             bool(plan.stopsOnFailure)
             array(plan.callbacks) { writer, callback in
                 writer.uint8(callback.occasion.rawValue)
-                writer.errand(callback.errand)
+                writer.followUp(callback.followUp)
             }
         case .step: uint8(2)
         case .compensation(let step):
@@ -47,7 +47,7 @@ extension ByteWriter {
             uint8(4)
             uint8(occasion.rawValue)
         }
-        optional(value.compensation) { $0.errand($1) }
+        optional(value.compensation) { $0.followUp($1) }
     }
 
     public mutating func extensionRequest(_ value: ExtensionRequest) {
@@ -63,12 +63,12 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    private mutating func errand() throws(WireError) -> Errand {
-        let errand = Errand(
+    private mutating func followUp() throws(WireError) -> FollowUp {
+        let followUp = FollowUp(
             type: try taskType(), payload: try byteString(upTo: Limits.payloadBytes, "payload"), queue: try queue(),
             priority: try priority(), retry: try retryPolicy(), timeout: try timeout())
         try skipFields()
-        return errand
+        return followUp
     }
 
     private mutating func occasion() throws(WireError) -> WorkflowPlan.Occasion {
@@ -87,7 +87,7 @@ extension ByteReader {
                     stopsOnFailure: try bool(),
                     callbacks: try array(upTo: WorkflowPlan.Occasion.allCases.count, "callbacks") {
                         reader throws(WireError) in
-                        WorkflowPlan.Callback(try reader.occasion(), try reader.errand())
+                        WorkflowPlan.Callback(try reader.occasion(), try reader.followUp())
                     }))
         case 2: role = .step
         case 3: role = .compensation(try taskID())
@@ -96,7 +96,7 @@ extension ByteReader {
         }
         return WorkflowPart(
             workflow: workflow, ref: ref, role: role,
-            compensation: try optional { reader throws(WireError) in try reader.errand() })
+            compensation: try optional { reader throws(WireError) in try reader.followUp() })
     }
 
     /// Tasks of one workflow, and itself before them, perhaps.

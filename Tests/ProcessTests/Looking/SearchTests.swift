@@ -8,8 +8,8 @@ import Testing
 extension ProcessTests {
     /// Finding some tasks among many, and acting on those that were found.
     @Suite struct Searches {
-        private func letters(at node: TestNode, _ query: String = "") async throws -> LetterGroupsDocument {
-            let told = try await node.get("/api/dead-letters/groups" + query, as: LetterGroupsDocument.self)
+        private func letters(at node: TestNode, _ query: String = "") async throws -> DeadLetterGroupsDocument {
+            let told = try await node.get("/api/dead-letters/groups" + query, as: DeadLetterGroupsDocument.self)
             #expect(told.missing == [])
             return told
         }
@@ -38,7 +38,7 @@ extension ProcessTests {
                 }
                 let swept = try await cluster.nodes[1].send(
                     .post, "/api/dead-letters/purge", body: #"{"error": "refused by host-*.example.com"}"#
-                ).document(as: SweepDocument.self)
+                ).document(as: DeadLetterChangeDocument.self)
                 #expect((swept.count, swept.left) == (4, 0))
                 try await cluster.await("that group is gone, and no other") {
                     try await self.letters(at: cluster.nodes[2]).groups.map(\.count) == [30]
@@ -67,7 +67,7 @@ extension ProcessTests {
                     let age = Double((ContinuousClock.now - preview).milliseconds) / 1000
                     let swept = try await cluster.nodes[1].send(
                         .post, "/api/dead-letters/\(verb)", body: "{\"age\": \(age)}"
-                    ).document(as: SweepDocument.self)
+                    ).document(as: DeadLetterChangeDocument.self)
                     #expect((swept.count, swept.left, swept.missing) == (expected, 0, []))
                 }
                 for id in later { #expect(try await cluster.nodes[0].task(id).run == 1) }

@@ -22,7 +22,7 @@ extension TaskOwner {
                 }
                 cost += record.cost
                 if !record.status.isFinal { open += 1 }
-                if owned.passage?.isAhead(record) == true {
+                if owned.inheritance?.isAhead(record) == true {
                     if leases.revoked[record.id] != nil { return "\(record.id) rests before it was reached" }
                 } else if record.status == .pending {
                     if leases.revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
@@ -72,7 +72,7 @@ extension TaskOwner {
             kept.formUnion(steps)
         }
         let lost = owned.primary.state.tasks.first { record in
-            record.status.isFinal && owned.passage?.isAhead(record) != true && !kept.contains(record.id)
+            record.status.isFinal && owned.inheritance?.isAhead(record) != true && !kept.contains(record.id)
         }
         return lost.map { "\($0.id) is \($0.status), and stays for ever" }
     }
@@ -83,7 +83,7 @@ extension TaskOwner {
         if alarms.count != owned.alarms.count { return "an alarm is set twice" }
         // Also of tasks that are forgotten meanwhile.
         var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
-        for record in owned.primary.state.tasks where owned.passage?.isAhead(record) != true {
+        for record in owned.primary.state.tasks where owned.inheritance?.isAhead(record) != true {
             var times = [leases.workers[record.id]?.alarm]
             if !record.status.isFinal { times += [record.expires, record.status == .scheduled ? record.due : nil] }
             for time in times.compactMap(\.self) { reasons.insert("\(record.id) \(time)") }

@@ -105,7 +105,7 @@ extension Simulation {
                 continue
             }
             if ledger.primary.name == nodes[node].name {
-                nodes[node].owner.take(
+                nodes[node].owner.receive(
                     report, from: nodes[node].id, at: now, timestamp: timestamp, into: &nodes[node].effects)
             } else if let primary = index(of: ledger.primary.name) {
                 send(.report([report]), from: node, to: primary)
@@ -306,7 +306,7 @@ extension Simulation {
         case .start(let assignment):
             checkRest(of: assignment, at: node)
             complain(ghost.granted(assignment))
-            holder(node) { [timestamp] in $0.take([assignment], timestamp: timestamp, into: &$1) }
+            holder(node) { [timestamp] in $0.receive([assignment], timestamp: timestamp, into: &$1) }
         case .grant(let assignments, let thief):
             for assignment in assignments {
                 checkRest(of: assignment, at: node)
@@ -428,7 +428,7 @@ extension Simulation {
                 at: now,
                 timestamp: timestamp)
         case .grant(let assignments, let request):
-            holder(node) { [timestamp] in $0.take(assignments, timestamp: timestamp, into: &$1) }
+            holder(node) { [timestamp] in $0.receive(assignments, timestamp: timestamp, into: &$1) }
             send(.granted(request: request), from: node, to: from)
         case .granted(let request):
             nodes[node].grantsUnderWay[request] = nil
@@ -436,7 +436,8 @@ extension Simulation {
             nodes[node].owner.began(attempts, at: now, timestamp: timestamp)
         case .report(let reports):
             for report in reports {
-                nodes[node].owner.take(report, from: sender, at: now, timestamp: timestamp, into: &nodes[node].effects)
+                nodes[node].owner.receive(
+                    report, from: sender, at: now, timestamp: timestamp, into: &nodes[node].effects)
             }
         case .settled(let attempts):
             nodes[node].holder.settled(attempts)

@@ -8,7 +8,7 @@ extension Simulation {
     func wish(_ node: Int) {
         let ids = nodes[node].owner.ownedLedgers.flatMap { nodes[node].owner.copy(of: $0)?.state.sortedIDs ?? [] }
         guard let id = ids.randomElement(using: &random) else { return }
-        let wishes: [TaskWish] = [
+        let wishes: [TaskChange] = [
             .retry, .change(priority: Priority(Int.random(in: 1...10, using: &random)), delay: nil),
             .change(priority: nil, delay: UInt64.random(in: 0...200, using: &random)),
         ]

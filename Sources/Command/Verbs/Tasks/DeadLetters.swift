@@ -11,7 +11,7 @@ struct DeadLetters: AsyncParsableCommand {
 }
 
 /// Which dead letters are meant: all that is given has to fit.
-struct LetterFilter: ParsableArguments {
+struct DeadLetterFilter: ParsableArguments {
     @Option(help: "Only those of this queue.")
     var queue: String?
 
@@ -47,7 +47,7 @@ extension DeadLetters {
         static let configuration = CommandConfiguration(
             commandName: "list", abstract: "Lists dead letters of the whole cluster, newest first.")
 
-        @OptionGroup var filter: LetterFilter
+        @OptionGroup var filter: DeadLetterFilter
 
         @Option(help: "How many at most (1...1000).")
         var limit = 50
@@ -115,7 +115,7 @@ extension DeadLetters {
         @Argument(help: "The id of one dead letter.")
         var id: String?
 
-        @OptionGroup var filter: LetterFilter
+        @OptionGroup var filter: DeadLetterFilter
 
         @Flag(help: "All dead letters, of whatever queue and type.")
         var all = false
@@ -140,7 +140,8 @@ extension DeadLetters {
                 return say(verb == "retry" ? "\(id) is pending again" : "\(id) is forgotten")
             }
             let (swept, _) = try await client.ask(
-                .post, "/api/dead-letters/\(verb)", body: filter.body, limit: .seconds(20), as: SweepDocument.self)
+                .post, "/api/dead-letters/\(verb)", body: filter.body, limit: .seconds(20),
+                as: DeadLetterChangeDocument.self)
             say("\(swept.count) dead letters \(swept.action)")
             if swept.left > 0 { say("\(swept.left) more fit, and have no room now: try again later") }
             if !swept.missing.isEmpty {

@@ -59,7 +59,7 @@ final class AnswerChecker: @unchecked Sendable {
         case .added(let addition): check(addition)
         case .sweep(let sweep, let outcome, _, let asked): judge(sweep, outcome, asked)
         case .recall(let customer, let outcome, _, let asked):
-            RecallChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
+            CancelAllChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
                 .violation(after: outcome, isExcused: isExcused)
         case .list(let customer, let page, let node, let asked):
             ListChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
@@ -114,7 +114,7 @@ final class AnswerChecker: @unchecked Sendable {
     // MARK: Wishes
 
     private func judge(
-        _ wish: TaskWish, _ id: TaskID, _ outcome: Result<WishOutcome, Untold>, from node: Int, _ asked: Instant
+        _ wish: TaskChange, _ id: TaskID, _ outcome: Result<TaskChangeOutcome, Untold>, from node: Int, _ asked: Instant
     ) -> Violation? {
         switch outcome {
         case .success(.done(let snapshot?)):
@@ -143,7 +143,7 @@ final class AnswerChecker: @unchecked Sendable {
     }
 
     /// If nothing has changed owners meanwhile, nothing is left of the dead letters that were told to be there.
-    private func judge(_ sweep: LetterSweep, _ outcome: SweepOutcome, _ asked: Instant) -> Violation? {
+    private func judge(_ sweep: DeadLetterChange, _ outcome: DeadLetterChangeOutcome, _ asked: Instant) -> Violation? {
         guard sweep.isPurge, outcome.missing.isEmpty, outcome.left == 0, submissions.lastSweep == nil,
             stage.viewSince + .seconds(5) < asked
         else { return nil }

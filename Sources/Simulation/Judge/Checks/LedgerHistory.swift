@@ -165,7 +165,7 @@ struct LedgerHistory {
             return fold(LedgerEntry(place: entry.place, event: .accepted(delivery)))
         }
         if case .bound(let bindings) = entry.event {
-            for binding in bindings where binding.name == Bequest.mark(of: binding.task, in: binding.name.shard) {
+            for binding in bindings where binding.name == OrphanedCopy.mark(of: binding.task, in: binding.name.shard) {
                 bequeathed.insert(binding.task)
                 bequeathed.formUnion(rosters[binding.task]?.open ?? [])
             }

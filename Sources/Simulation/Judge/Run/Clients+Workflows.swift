@@ -100,9 +100,9 @@ extension Clients {
             let length = max(1, UInt32(draw.logarithmic(1...2000)) * UInt32(percent) / 100)
             return HandlerScript(milliseconds: length, outcome: outcome, failures: failures).payload
         }
-        func errand(fails: Int) -> Errand {
+        func followUp(fails: Int) -> FollowUp {
             let outcome: HandlerScript.Outcome = draw.chance(fails) ? .failsForGood : .completes
-            return Errand(
+            return FollowUp(
                 type: SimulatedHandler.taskType, payload: script(outcome, failures: draw.chance(10) ? 1 : 0),
                 retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500))
         }
@@ -121,11 +121,11 @@ extension Clients {
             steps.append(
                 WorkflowDraft.Step(
                     ref: "s\(place)", spec: spec, parents: parents,
-                    compensation: draw.chance(80) ? errand(fails: 5) : nil))
+                    compensation: draw.chance(80) ? followUp(fails: 5) : nil))
         }
         var callbacks: [WorkflowPlan.Callback] = []
         for occasion in WorkflowPlan.Occasion.allCases where draw.chance(40) {
-            callbacks.append(WorkflowPlan.Callback(occasion, errand(fails: 5)))
+            callbacks.append(WorkflowPlan.Callback(occasion, followUp(fails: 5)))
         }
         return WorkflowDraft(
             name: name, plan: WorkflowPlan(stopsOnFailure: draw.chance(70), callbacks: callbacks), steps: steps)

@@ -77,10 +77,10 @@ final class Clients: @unchecked Sendable {
         /// The key is bound to a task for another request.
         case overwritten(bound: TaskID, TaskID, by: Int)
         case cancel(TaskID, Result<CancelOutcome, Untold>, by: Int, asked: Instant)
-        case wish(TaskWish, TaskID, Result<WishOutcome, Untold>, by: Int, asked: Instant)
-        case sweep(LetterSweep, SweepOutcome, by: Int, asked: Instant)
+        case wish(TaskChange, TaskID, Result<TaskChangeOutcome, Untold>, by: Int, asked: Instant)
+        case sweep(DeadLetterChange, DeadLetterChangeOutcome, by: Int, asked: Instant)
         /// All tasks of this customer were cancelled.
-        case recall(String, RecallOutcome, by: Int, asked: Instant)
+        case recall(String, CancelAllOutcome, by: Int, asked: Instant)
         /// All tasks of this customer.
         case list(String, TaskPage, by: Int, asked: Instant)
         case story(TaskID, Result<TaskStory, Untold>, by: Int, asked: Instant)

@@ -174,7 +174,7 @@ final class Submissions: @unchecked Sendable {
     /// Tasks that somebody was told have ended without success, in the order in which that became known.
     private(set) var letters: [TaskID] = []
 
-    func asked(_ wish: TaskWish, for id: TaskID, at now: Instant) {
+    func asked(_ wish: TaskChange, for id: TaskID, at now: Instant) {
         lastWish = now
         switch wish {
         case .change:
@@ -190,7 +190,7 @@ final class Submissions: @unchecked Sendable {
     /// Of which queues somebody has asked to run all dead letters again, or to forget them; nil: of all.
     private var swept: (retried: Set<String?>, purged: Set<String?>) = ([], [])
 
-    func asked(_ sweep: LetterSweep, at now: Instant) {
+    func asked(_ sweep: DeadLetterChange, at now: Instant) {
         lastWish = now
         if sweep.isPurge {
             swept.purged.insert(sweep.queue)

@@ -34,7 +34,7 @@ extension TaskOwner {
             return
         }
         // The ends of a workflow's tasks are in order only if all are known.
-        if ledgers[index].passage != nil, tail.contains(where: { isOfWorkflow($0.event, in: index) }) {
+        if ledgers[index].inheritance != nil, tail.contains(where: { isOfWorkflow($0.event, in: index) }) {
             if let request {
                 effects.append(.unconfirmed(request: request))
             } else {
@@ -181,7 +181,7 @@ extension TaskOwner {
             case .acceptedTogether(let acceptances): acceptances.first
             default: nil
             }
-        guard let shard = first.map({ Bequest.shard(of: $0.id, $0.spec) }) else { return true }
+        guard let shard = first.map({ OrphanedCopy.shard(of: $0.id, $0.spec) }) else { return true }
         return ledgers[index].shards.contains(shard) && ledgers[index].handover?.isFrozen(shard) != true
     }
 
@@ -198,7 +198,7 @@ extension TaskOwner {
 
     /// What had to wait until all that was inherited is known.
     mutating func adoptPostponed(in index: Int, at now: Instant, into effects: inout [OwnerEffect]) {
-        guard ledgers[index].passage == nil, !ledgers[index].postponed.isEmpty else { return }
+        guard ledgers[index].inheritance == nil, !ledgers[index].postponed.isEmpty else { return }
         let tails = ledgers[index].postponed
         ledgers[index].postponed = []
         for tail in tails { adopt(tail, into: ledgers[index].primary.id, at: now, effects: &effects) }
@@ -206,7 +206,7 @@ extension TaskOwner {
 }
 
 extension Acceptance {
-    fileprivate var bequestMark: KeyName { Bequest.mark(of: id, in: Bequest.shard(of: id, spec)) }
+    fileprivate var bequestMark: KeyName { OrphanedCopy.mark(of: id, in: OrphanedCopy.shard(of: id, spec)) }
 }
 
 extension KeyBinding {

@@ -11,7 +11,7 @@ extension TaskOwner {
         let newest = [ledgers[index].primary.state.tasks.newest, ledgers[index].primary.state.forgottenUpTo]
             .compactMap(\.self).max()
         let mark = KeyBinding(
-            name: Bequest.missed(by: ledger),
+            name: OrphanedCopy.missed(by: ledger),
             body: BodyDigest(high: UInt64(clamping: timestamp.milliseconds), low: 0),
             task: newest ?? TaskID(high: 0, low: 0), until: now + Limits.bequestMemory)
         record(.bound([mark]), in: index)
@@ -21,7 +21,7 @@ extension TaskOwner {
 extension LedgerState {
     /// Whether a task of this ledger may have been accepted by a primary whose copy was away at the last takeover by force.
     func mayHaveMissed(_ id: TaskID, in ledger: LedgerID, at now: Instant) -> Bool {
-        guard let mark = keys[Bequest.missed(by: ledger)], mark.until > now else { return false }
+        guard let mark = keys[OrphanedCopy.missed(by: ledger)], mark.until > now else { return false }
         return id > mark.task && UInt64(clamping: id.createdAt.milliseconds) <= mark.body.high
     }
 }

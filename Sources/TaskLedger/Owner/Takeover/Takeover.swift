@@ -133,7 +133,7 @@ extension TaskOwner {
     ) -> Int {
         let newest = ledgers[index].primary.state.tasks.newest
         ledgers[index].inheritedUpTo = newest
-        ledgers[index].passage = newest.map { Passage(upTo: $0, at: now, formerRests: formerRests) }
+        ledgers[index].inheritance = newest.map { Inheritance(upTo: $0, at: now, formerRests: formerRests) }
         ledgers[index].primary.whenCommitted(.inherited)
         return ledgers[index].primary.state.openCount
     }

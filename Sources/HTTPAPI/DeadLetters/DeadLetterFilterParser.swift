@@ -1,0 +1,98 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Reads which dead letters are meant: those of `ids`; or `queue`, `task_type`, `age` and `error`, all of which have to fit.
+/// No body, none of them, or `all`: all dead letters.
+struct DeadLetterFilterParser {
+    enum Choice {
+        case these([TaskID])
+        case fitting(DeadLetterChange)
+    }
+
+    private static let filters = ["queue", "task_type", "age", "error"]
+
+    static func parse(_ body: [UInt8], isPurge: Bool) throws(Problem) -> Choice {
+        var sweep = DeadLetterChange(isPurge: isPurge)
+        var ids: [TaskID]?
+        guard !body.isEmpty else { return .fitting(sweep) }
+        var reader = FieldReader(JSONPullParser(body), limit: APILimits.reportedErrors)
+        do {
+            try read(&reader, into: &sweep, &ids)
+            try reader.parser.finish()
+        } catch {
+            throw Problem.malformed(error)
+        }
+        guard reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "filter") }
+        return ids.map { .these($0) } ?? .fitting(sweep)
+    }
+
+    private static func read(
+        _ reader: inout FieldReader, into sweep: inout DeadLetterChange, _ ids: inout [TaskID]?
+    ) throws(JSONError) {
+        let names = ["ids"] + filters + ["all"]
+        guard try reader.next(isObjectNamed: "an object with some of \(names.joined(separator: ", "))") else { return }
+        try reader.parser.beginObject()
+        var members = FieldReader.Members(of: names)
+        var isAll = false
+        while let (key, place) = try reader.next(&members) {
+            switch key {
+            case "ids": ids = try reader.taskIDs(place)
+            case "all":
+                isAll = try reader.bool(place) ?? true
+                if !isAll { reader.report(place, "must be true, or be left out") }
+            case "queue":
+                sweep.queue = try reader.string(place)
+                if let queue = sweep.queue, !NodeName.isValid(queue) {
+                    reader.report(place, "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(queue))")
+                }
+            case "task_type":
+                sweep.taskType = try reader.string(place)
+                if let type = sweep.taskType, !(1...Limits.nameBytes).contains(type.utf8.count) {
+                    reader.report(place, "must be 1...\(Limits.nameBytes) bytes, got \(quoted(type))")
+                }
+            case "age":
+                let age = try reader.seconds(place, upTo: Limits.horizonSeconds)
+                sweep.age = age.map { .milliseconds(Int64($0)) }
+            default:
+                sweep.error = try reader.string(place)
+                if let error = sweep.error, error.utf8.count > Limits.errorFilterBytes {
+                    reader.report(place, "must be at most \(Limits.errorFilterBytes) bytes")
+                }
+            }
+        }
+        let isFiltered = sweep != DeadLetterChange(isPurge: sweep.isPurge)
+        if isAll, ids != nil || isFiltered { reader.report("/all", "cannot be given together with a choice") }
+        if ids != nil, isFiltered {
+            reader.report("/ids", "cannot be given together with \(filters.joined(separator: ", "))")
+        }
+    }
+}
+
+extension FieldReader {
+    /// Up to a page of them, each once.
+    fileprivate mutating func taskIDs(_ pointer: String) throws(JSONError) -> [TaskID]? {
+        // Not even null: without ids all dead letters would be meant.
+        guard try next(is: .array, pointer, "an array of task ids", orNull: false) else { return nil }
+        try parser.beginArray()
+        var ids: [TaskID] = []
+        var isFirst = true
+        var position = 0
+        while try parser.nextElement(isFirst: &isFirst) {
+            defer { position += 1 }
+            guard position < Limits.pageTasks else {
+                try parser.skipValue()
+                if position == Limits.pageTasks { report(pointer, "must name at most \(Limits.pageTasks) tasks") }
+                continue
+            }
+            guard let text = try string("\(pointer)/\(position)", "the id of a task", orNull: false) else { continue }
+            if let id = TaskID(text) {
+                if !ids.contains(id) { ids.append(id) }
+            } else {
+                report("\(pointer)/\(position)", "must be the id of a task (a UUID), got \(quoted(text))")
+            }
+        }
+        return ids
+    }
+}

@@ -1,0 +1,63 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// What clients want of tasks that this node owns, beyond cancelling: inspecting them, changing them, running them
+/// again.
+extension OwnedQueue {
+    /// Nil: this node does not own the task, or must not tell of it yet.
+    func inspect(_ id: TaskID) -> Inspection? {
+        guard let record = owner.task(id), owner.isTellable(record) else { return nil }
+        return Inspection(
+            record: record.outline, accepter: owner.ledger(of: id).flatMap { view?.ledger($0)?.founder.name },
+            cause: owner.waitCause(of: record, at: node.now), unreadiness: unreadiness)
+    }
+
+    func carryOut(_ wish: TaskChangeRequest, _ reply: @escaping @Sendable (TaskChangeReply) -> Void) {
+        let number = commits.newRequest()
+        let decision = owner.carryOut(
+            wish.wish, for: wish.task, request: number, at: node.now, timestamp: node.timestamp)
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.changeToldBeforeCommit), decision == .done {
+            reply(TaskChangeReply(decision: .done, record: owner.task(wish.task)))
+            return turn()
+        }
+        #endif
+        guard decision == .done else {
+            let record = owner.task(wish.task).flatMap { owner.isTellable($0) ? $0 : nil }
+            return reply(TaskChangeReply(decision: decision, record: record))
+        }
+        whenCommitted(number) { isCommitted in
+            // Not committed: the task may have another owner now.
+            guard isCommitted else { return reply(TaskChangeReply(decision: .unsettled, record: nil)) }
+            self.settled(wish.task) { reply(TaskChangeReply(decision: .done, record: $0)) }
+        }
+        turn()
+    }
+
+    var letters: NodeStatus.Letters {
+        let letters = owner.letters
+        return NodeStatus.Letters(
+            count: UInt64(letters.count), bytes: UInt64(letters.cost), oldest: letters.oldest, dropped: letters.dropped)
+    }
+}
+
+extension ListRequest {
+    func fits(_ record: TaskRecord, at now: Timestamp) -> Bool {
+        guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
+            queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,
+            schedule == nil || record.spec.firing?.schedule == schedule
+        else { return false }
+        if let age {
+            guard let end = record.finishedAt, now.milliseconds - end.milliseconds >= age.milliseconds else {
+                return false
+            }
+        }
+        guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
+        guard let error else { return true }
+        guard let failure = record.failure else { return false }
+        return failure.type == error || failure.message.contains(error)
+            || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error
+    }
+}

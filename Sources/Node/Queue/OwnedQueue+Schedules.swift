@@ -1,0 +1,154 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusSchedules
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// The schedules whose home this node is: the primary of the ledger that has the shard of their tasks' ordering key.
+///
+/// `Timetable` says which time is to be decided next; `TaskOwner.fire` decides, as an entry of that ledger. They fire by this
+/// node's wall clock: an alarm comes when the next is due, and at least every `Limits.scheduleAlarm`, since that clock may be
+/// set.
+extension OwnedQueue {
+    func installSchedules(of view: View) {
+        let me = StoreHolder(name: node.name, store: node.profile.store)
+        var plans: [Timetable.Plan] = []
+        if view.member(node.identity) != nil {
+            for schedule in view.settings.schedules {
+                guard let ledger = view.home(ofSchedule: schedule.name), ledger.primary == me else { continue }
+                plans.append(
+                    Timetable.Plan(
+                        name: schedule.name, version: schedule.version, term: ledger.term.rawValue,
+                        since: schedule.since, catchUp: schedule.catchUp, isPaused: schedule.isPaused))
+            }
+        }
+        var zones: [String: TimeZoneRules] = [:]
+        timetable.install(plans, at: node.timestamp) { plan throws(ScheduleError) in
+            guard let schedule = view.settings.schedule(plan.name), let home = view.home(ofSchedule: plan.name) else {
+                throw ScheduleError("it is not there")
+            }
+            return (
+                try ScheduleTiming(schedule, zones: &zones),
+                owner.lastFiring(of: plan.name, version: plan.version, in: home.id)
+            )
+        }
+        setScheduleAlarm()
+    }
+
+    private func setScheduleAlarm() {
+        guard let at = timetable.nextLook else { return scheduleAlarm.cancel() }
+        let rest = Duration.milliseconds(at.milliseconds - node.timestamp.milliseconds)
+        let wait = min(max(rest, .microseconds(100)), Limits.scheduleAlarm)
+        scheduleAlarm.set(for: at, after: wait) { [self] in onLoop { $0.fireDue() } }
+    }
+
+    private func fireDue() {
+        let now = node.timestamp
+        // The others in a turn of their own.
+        for _ in 0..<Limits.firingsPerTurn {
+            guard let due = timetable.next(at: now) else { break }
+            if let problem = fire(due) {
+                timetable.failed(due, problem, at: now)
+            } else {
+                timetable.decided(due)
+            }
+        }
+        tellMissed()
+        turn()
+        setScheduleAlarm()
+    }
+
+    private func tellMissed() {
+        for missed in timetable.takeMissed() {
+            node.logger.warning(
+                "a schedule has missed firings",
+                metadata: [
+                    "schedule": "\(missed.name)", "times": "\(missed.times.map(\.rfc3339).joined(separator: ", "))",
+                    "reason": "\(missed.reason ?? "no node could decide about them")",
+                ])
+        }
+    }
+
+    /// What a person should know: whose last firing was missed. The next one that fires ends it.
+    var scheduleComplaints: [String] {
+        let late = timetable.late
+        guard let first = late.first, let time = first.times.last else { return [] }
+        let others = late.count == 1 ? "" : ", and \(late.count - 1) more schedules missed theirs"
+        return [
+            "the schedule \(first.name) has not fired at \(time.rfc3339), since "
+                + "\(first.reason ?? "no node could decide about it then")\(others): submit its task yourself if it is needed; "
+                + "with \"catch_up\": \"one\" a schedule makes up for it"
+        ]
+    }
+
+    /// Returns what is in the way; nil: it is decided.
+    private func fire(_ due: Timetable.Due) -> String? {
+        guard let view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
+        else { return "it is not known any more" }
+        guard !isDraining else { return "\(node.name) is draining" }
+        guard !owner.isPaused else { return "\(node.name) may accept nothing, since it hears of no majority" }
+        guard !node.ledgers.isFull else { return "the disk of \(node.name) is full" }
+        guard !node.ledgers.isCongested else { return "the disk of \(node.name) is too slow" }
+        var spec: TaskSpec
+        do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
+            return "its task cannot be read: \(error)"
+        }
+        view.settings.queue(spec.queue).fill(schedule.inherited, of: &spec)
+        let jitter = DueFirings.jitter(
+            of: due.time, schedule: due.name, version: due.version, upTo: UInt64(schedule.jitter))
+        // Of what is late only what is left.
+        let late = UInt64(max(0, node.timestamp.milliseconds - due.time.milliseconds))
+        spec = spec.task(
+            of: Firing(schedule: due.name, version: due.version, time: due.time),
+            delay: jitter > late ? jitter - late : 0)
+        guard let id = owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
+        else {
+            return "no id could be made"
+        }
+        let number = commits.newRequest()
+        do throws(KeyedRefusal) {
+            let decision = try owner.fire(
+                spec, id: id, overlap: schedule.overlap, home: home.id, request: number, at: node.now,
+                timestamp: node.timestamp, into: &effects)
+            switch decision {
+            case .decided(let outcome):
+                whenCommitted(number) { isCommitted in
+                    guard isCommitted else { return }
+                    self.timetable.happened(PastFiring(time: due.time, outcome: outcome), to: due)
+                }
+                return nil
+            case .queueFull: return "the queue \(spec.queue) is full"
+            }
+        } catch {
+            switch error {
+            case .notHome: return "\(node.name) is not its home any more, or not yet"
+            case .moving: return "it is moving to another home"
+            case .full: return "\(node.name) has no room for more tasks"
+            case .keysFull: return "\(node.name) has no room for more idempotency keys"
+            }
+        }
+    }
+
+    /// Of one schedule, or of all whose home this is.
+    func schedules(_ name: String?) -> [ScheduleStatus] {
+        timetable.states(of: name).map {
+            ScheduleStatus(name: $0.name, version: $0.version, recent: $0.recent, problem: $0.problem)
+        }
+    }
+}
+
+extension View {
+    /// The ledger whose primary decides about a schedule's firings.
+    func home(ofSchedule name: String) -> LedgerAssignment? {
+        let shard = KeyShard(of: TaskSpec.lane(of: name), in: .ordering)
+        return ledger(shards[Int(shard.rawValue)])
+    }
+}
+
+extension Limits {
+    /// How late it may be noticed that the wall clock was set.
+    static let scheduleAlarm = Duration.seconds(10)
+    /// Firings that one turn of the loop decides.
+    static let firingsPerTurn = 256
+}

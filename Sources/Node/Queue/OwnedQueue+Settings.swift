@@ -1,0 +1,93 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+
+/// Settings of queues, as they bind this node: as an owner of tasks, and as the home of queues.
+extension OwnedQueue {
+    func installSettings(of view: View) {
+        owner.setRules(rules(view))
+        owner.setTypeRules(typeRules(view))
+        lender.install(view)
+    }
+
+    /// The length and the bytes that a queue may have are split evenly between the members that take work: no node has to ask
+    /// another one before it accepts a task; who has none left forwards to one that has. What a node takes over counts to
+    /// its share, so for a while the queue may hold less than it might.
+    private func rules(_ view: View) -> [String: QueueRules] {
+        let members = view.members.filter { !$0.isDraining }
+        let rank = members.firstIndex { $0.id.name == node.name }
+        return Dictionary(
+            view.settings.queues.map { queue in
+                func share(_ limit: UInt64?) -> Int? {
+                    limit.map(Int.init(clamping:)).map { limit in
+                        rank.map { limit / members.count + ($0 < limit % members.count ? 1 : 0) } ?? 0
+                    }
+                }
+                let rules = QueueRules(
+                    isPaused: queue.isPaused, weight: queue.weight, maxLength: share(queue.maxLength.map(UInt64.init)),
+                    maxBytes: share(queue.maxBytes), hasRate: queue.rate != nil,
+                    hasConcurrency: queue.concurrency != nil)
+                return (queue.name, rules)
+            }, uniquingKeysWith: { first, _ in first })
+    }
+
+    private func typeRules(_ view: View) -> [String: TypeRules] {
+        Dictionary(
+            view.settings.types.compactMap { type in
+                let rules = TypeRules(
+                    concurrency: type.concurrency.map(Int.init),
+                    breaker: type.breaker.map {
+                        TypeRules.Breaker(failures: $0.failures, rest: .milliseconds(Int64($0.rest)))
+                    })
+                return rules == TypeRules() ? nil : (type.name, rules)
+            }, uniquingKeysWith: { first, _ in first })
+    }
+
+    // MARK: The home
+
+    /// A peer, or this node itself, asks for credits. `reply` is called once, within `Limits.creditWait` or so.
+    ///
+    /// A node that cannot vouch for being the home, or serves a ledger that still rests, lends nothing: another one may lend.
+    func claimed(_ claim: CreditClaim, by owner: NodeID, _ reply: @escaping @Sendable (CreditLoan) -> Void) {
+        guard let view, claim.view == view.number, mayVouch, !isDraining,
+            let ledger = view.home(ofQueue: claim.queue),
+            self.owner.term(of: ledger.id) == ledger.term, self.owner.restsUntil(ledger.id) == nil
+        else { return reply(CreditLoan(number: claim.number, credits: 0, shortage: .noHome)) }
+        lender.lend(for: claim, to: owner, reply)
+    }
+
+    // MARK: The owner
+
+    /// - Parameter spare: tasks that could start now.
+    func claimCredits(for spare: Int) {
+        guard let view else { return }
+        let sent = node.now
+        for var claim in owner.claims(spare: spare, at: sent) {
+            claim.view = view.number
+            let (queue, number) = (claim.queue, claim.number)
+            guard let ledger = view.home(ofQueue: queue), view.isAvailable(ledger) else {
+                owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
+                continue
+            }
+            guard let home = node.process(ledger.primary.name) else {
+                owner.receive(nil, of: queue, number: number, sent: sent, at: sent)
+                continue
+            }
+            let ask = { @Sendable [self, claim] in
+                node.call(.claim, claim, at: home, within: Limits.creditWait * 2) { [self] result in
+                    let loan = node.value(
+                        of: result, at: .question, "credits of the queue \(queue) are asked for again")
+                    onLoop { $0.answered(loan, of: queue, number, sent) }
+                }
+            }
+            // In a turn of its own if this is the home: the answer may come at once, in the middle of this one.
+            if home == node.identity { node.scheduler.execute(ask) } else { ask() }
+        }
+    }
+
+    private func answered(_ loan: CreditLoan?, of queue: String, _ number: UInt64, _ sent: Instant) {
+        owner.receive(loan, of: queue, number: number, sent: sent, at: node.now)
+        turn()
+    }
+}

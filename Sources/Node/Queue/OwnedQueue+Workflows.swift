@@ -1,0 +1,73 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// What others ask about workflows.
+extension OwnedQueue {
+    /// What follows in workflows from what has happened.
+    func advanceWorkflows() {
+        guard owner.hasStirredWorkflows else { return }
+        owner.advanceWorkflows(
+            at: node.now, timestamp: node.timestamp, microseconds: node.scheduler.microsecondsSince1970)
+    }
+
+    /// Without payloads, results and histories; nil: this node does not own it, or may not tell of it. Ends that are not
+    /// committed are not told.
+    func workflow(_ id: TaskID) -> [TaskRecord]? {
+        guard mayVouch, let records = owner.workflow(id) else { return nil }
+        return Self.picture(of: records.map(tellable))
+    }
+
+    /// As much of each as fits a message, or a document of the registry.
+    private static func picture(of records: [TaskRecord]) -> [TaskRecord] {
+        let summaries = records.map(\.summary)
+        return summaries.reduce(0) { $0 + $1.cost } > Limits.frameBytes / 2 ? records.map(\.sketch) : summaries
+    }
+
+    /// What the registry is to keep of a workflow that has ended; nil: it is not here.
+    func snapshot(ofWorkflow id: TaskID) -> WorkflowSnapshot? {
+        owner.workflow(id).flatMap { records in
+            WorkflowSnapshot(
+                Self.picture(of: records), owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
+        }
+    }
+
+    /// Nil: nobody knows whether they were accepted.
+    func extend(_ wanted: ExtensionRequest, _ reply: @escaping @Sendable (ExtensionDecision?) -> Void) {
+        guard mayVouch, !isDraining else { return reply(.unknown) }
+        let number = commits.newRequest()
+        let decision = owner.extendWorkflow(
+            wanted.workflow, wanted.specs, ids: wanted.ids, request: number, at: node.now)
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.addedBeforeCommit), decision == .done {
+            turn()
+            return reply(.done)
+        }
+        #endif
+        guard decision == .done else { return reply(decision) }
+        whenCommitted(number) { reply($0 ? .done : nil) }
+        turn()
+    }
+
+    /// Accepts a workflow under ids of this node's ledger.
+    func submit(_ draft: WorkflowDraft) async -> Result<[AcceptedTask], OwnerRefusal> {
+        await withCheckedContinuation { continuation in
+            guard let home = owner.home else { return continuation.resume(returning: .failure(.notAnOwner)) }
+            let ids = idsFor(home, count: draft.steps.count + 1)
+            accept(draft.specs(ids: ids), ids: ids) { continuation.resume(returning: $0) }
+        }
+    }
+}
+
+extension WorkflowSnapshot {
+    /// - Parameter records: the workflow's own first; nil is returned if there is none.
+    init?(_ records: [TaskRecord], owner: NodeName, in view: View?, at now: Instant, timestamp: Timestamp) {
+        guard let root = records.first else { return nil }
+        self.init(
+            root: TaskSnapshot(root, owner: owner, in: view, at: now, timestamp: timestamp),
+            tasks: records.dropFirst().map { TaskSnapshot($0, owner: owner, in: view, at: now, timestamp: timestamp) },
+            failedBy: root.failedBy)
+    }
+}

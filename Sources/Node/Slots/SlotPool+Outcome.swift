@@ -1,0 +1,54 @@
+import ApusPrimitives
+import ApusTaskExecution
+import ApusTaskLedger
+
+extension SlotPool {
+    /// Calls the handler, on its thread, and says what came of it.
+    ///
+    /// - Parameter isSuspect: see `Assignment`.
+    nonisolated func outcome(
+        of handler: any TaskHandler, _ input: TaskAttempt, _ attempt: AttemptID, isSuspect: Bool
+    ) async -> AttemptOutcome {
+        do {
+            let result =
+                if let suspects = node.suspects {
+                    try await suspects.run(handler, input, isSuspect: isSuspect)
+                } else {
+                    try await handler.run(input)
+                }
+            guard result.count <= Limits.resultBytes else {
+                return .failed(
+                    TaskFailure(
+                        type: "result_too_large",
+                        message:
+                            "the result has \(result.count) bytes, more than the \(Limits.resultBytes) that are kept",
+                        isRetryable: false))
+            }
+            guard result.count > node.configuration.inlineResultBytes else { return .completed(.inline(result)) }
+            if let detached = await NodeService(node).keep(result, of: attempt) {
+                return .completed(.detached(detached))
+            }
+            return .failed(
+                TaskFailure(
+                    type: "result_not_kept",
+                    message:
+                        "no node has room for the result of \(result.count) bytes: `apus status` says what takes it",
+                    isRetryable: true))
+        } catch let error as HandlerError {
+            return .failed(
+                TaskFailure(
+                    type: error.type.start(upTo: Limits.nameBytes),
+                    message: error.message.start(upTo: Limits.errorBytes),
+                    isRetryable: error.isRetryable,
+                    retryAfter: error.retryAfter.map { rest in
+                        UInt32(clamping: min(rest.milliseconds, Int64(Limits.retryAfterMilliseconds)))
+                    }))
+        } catch is CancellationError {
+            return .stopped
+        } catch {
+            return .failed(
+                TaskFailure(
+                    type: "handler_error", message: "\(error)".start(upTo: Limits.errorBytes), isRetryable: true))
+        }
+    }
+}

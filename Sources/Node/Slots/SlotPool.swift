@@ -1,0 +1,490 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusTaskExecution
+import ApusTaskLedger
+import ApusViews
+import ApusWorkStealing
+
+/// The slots of this node: runs handlers, asks others for work, and reports outcomes until they are settled.
+actor SlotPool {
+    nonisolated let node: NodeContext
+    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+
+    private var holder: LeaseHolder
+    private var thief: Thief
+    private nonisolated let handlers: [String: any TaskHandler]
+    private(set) var view: View?
+    /// The view with which this node last gave back all that it had not begun.
+    private var emptySince: UInt64 = 0
+    /// Nothing of these queues begins.
+    private var pausedQueues: Set<String> = []  // Bound: settings.
+    private var isDraining = false
+    private var isStopped = false
+    private var retry: (any ScheduledAction)?
+
+    private struct Run {
+        let task: Task<Void, Never>
+        let timer: any ScheduledAction
+        let given: Instant
+        let beginning: Beginning
+        let taskType: String
+        var isTimedOut = false
+
+        var began: Instant { beginning.at ?? given }
+    }
+    private var runs: [AttemptID: Run] = [:]  // Bound: slots, and handlers that do not end.
+    /// When an outcome was first reported to somebody who could take it.
+    private var firstReported: [AttemptID: Instant] = [:]  // Bound: outcomes that are not settled.
+    /// When everything that is not settled is reported again.
+    private var nextRound = Instant.zero
+    /// Attempts of other owners that began in this turn.
+    private var begun: [AttemptID] = []
+    /// What handlers have said since owners were told last.
+    var progress: [AttemptID: TaskProgress] = [:]  // Bound: runs.
+    private(set) var stolenCount: UInt64 = 0
+    /// How many tasks of other owners began here. Those that are no members any more are forgotten.
+    private(set) var ranFor: [NodeName: UInt64] = [:]  // Bound: members of the view.
+    private var durations = MeanDurations()
+
+    init(_ node: NodeContext, handlers: [any TaskHandler], seed: UInt64) {
+        self.node = node
+        var holder = LeaseHolder(slots: node.configuration.slots)
+        var effects: [LeaseEffect] = []
+        holder.setFenced(true, timestamp: Timestamp(milliseconds: 0), into: &effects)
+        self.holder = holder
+        thief = Thief(seed: seed)
+        self.handlers = Dictionary(handlers.map { ($0.taskType, $0) }, uniquingKeysWith: { _, last in last })
+        isolableTypes = Set(handlers.lazy.filter { $0.outside != nil }.map(\.taskType))
+    }
+
+    nonisolated var taskTypes: [String] { handlers.keys.sorted() }
+    /// Types whose tasks can run in processes of their own.
+    nonisolated let isolableTypes: Set<String>
+    nonisolated func serves(_ type: String) -> Bool { handlers[type] != nil }
+    nonisolated func isBrief(_ spec: TaskSpec) -> Bool { handlers[spec.type]?.isBrief(spec) ?? false }
+    var freeSlots: Int { isDraining ? 0 : holder.freeSlots }
+    var running: [LeaseHolder.Running] { holder.running.compactMap { $0 } }
+    var isIdle: Bool { holder.isIdle }
+    func isRunning(_ attempt: AttemptID) -> Bool { runs[attempt] != nil }
+    /// Something runs, or is about to.
+    var isBusy: Bool { holder.runningCount > 0 || holder.heldCount > 0 }
+
+    func start() { lookAfter() }
+
+    func stop() {
+        isStopped = true
+        retry?.cancel()
+        // In an order that does not differ from process to process: handlers end in it.
+        for attempt in runs.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
+            runs[attempt]?.task.cancel()
+            runs[attempt]?.timer.cancel()
+        }
+    }
+
+    private func lookAfter() {
+        guard !isStopped else { return }
+        tellProgress()
+        turn()
+        retry = node.scheduler.schedule(after: Limits.reportInterval / 2) { [self] in onLoop { $0.lookAfter() } }
+    }
+
+    /// Begins nothing more.
+    func drain() {
+        isDraining = true
+        release()
+    }
+
+    /// What has not begun goes back to its owner.
+    func release() {
+        var effects: [LeaseEffect] = []
+        holder.release(into: &effects)
+        carryOut(effects)
+        turn()
+    }
+
+    /// Without a permit nothing begins here, and what waits is given back, to run elsewhere.
+    func permitChanged(isValid: Bool) {
+        var effects: [LeaseEffect] = []
+        holder.setFenced(!isValid, timestamp: node.timestamp, into: &effects)
+        carryOut(effects)
+        if isValid { turn() } else { release() }
+    }
+
+    func install(_ view: View) {
+        giveBack(after: self.view, view)
+        self.view = view
+        let members = Set(view.members.map(\.id.name))
+        ranFor = ranFor.filter { members.contains($0.key) }
+        pausedQueues = Set(view.settings.queues.lazy.filter(\.isPaused).map(\.name))
+        if !pausedQueues.isEmpty {
+            var effects: [LeaseEffect] = []
+            holder.release(into: &effects) { pausedQueues.contains($0.spec.queue) }
+            carryOut(effects)
+        }
+        // Owners have changed: what was reported to the old ones may be lost.
+        nextRound = node.now
+        turn()
+    }
+
+    /// Who has missed a view may have been removed in it, and listed again since: what it held was given to others then, and
+    /// so is what was granted before and is still on its way. And what this node gave to its own slots from a ledger that it
+    /// has lost may be unknown to the ledger's new primary, which may start it.
+    private func giveBack(after previous: View?, _ next: View) {
+        var effects: [LeaseEffect] = []
+        if next.number > (previous?.number ?? 0) &+ 1 {
+            emptySince = next.number
+            holder.release(into: &effects)
+        } else if let previous {
+            let me = StoreHolder(name: node.name, store: node.profile.store)
+            holder.release(into: &effects) { assignment in
+                guard let ledger = previous.ledger(assignment.ledger), ledger.primary == me else { return false }
+                return ledger.term == assignment.token.term && next.ledger(ledger.id)?.primary != me
+            }
+        }
+        carryOut(effects)
+    }
+
+    func peersChanged() {
+        let linked = node.peers.values.filter { node.isLinked($0) }.sorted()
+        thief.setVictims(linked)
+        turn()
+    }
+
+    func learn(_ load: LoadDigest, of id: NodeID) {
+        thief.learn(load, of: id)
+        if load.ready > 0 { turn() }
+    }
+
+    // MARK: Assignments
+
+    /// From this node's own ledgers.
+    func receive(_ assignments: [Assignment]) {
+        var effects: [LeaseEffect] = []
+        receive(assignments, &effects)
+        carryOut(effects)
+    }
+
+    /// What is of a paused queue goes back: its owner did not know that yet, or has waited for a commit meanwhile.
+    private func receive(_ assignments: [Assignment], _ effects: inout [LeaseEffect]) {
+        guard !pausedQueues.isEmpty else {
+            return holder.receive(assignments, timestamp: node.timestamp, into: &effects)
+        }
+        holder.decline(assignments.filter { pausedQueues.contains($0.spec.queue) }, into: &effects)
+        let rest = assignments.filter { !pausedQueues.contains($0.spec.queue) }
+        holder.receive(rest, timestamp: node.timestamp, into: &effects)
+    }
+
+    /// From another owner. A node that drains, or may not start anything, takes them too, and gives them back at once:
+    /// nothing is lost on the way. Likewise what was granted in a view before it last gave back everything.
+    func granted(_ grant: Grant, by victim: NodeID) {
+        stolenCount += UInt64(grant.assignments.count)
+        thief.received(grant.assignments.count, from: victim, load: grant.load)
+        var effects: [LeaseEffect] = []
+        if isDraining || holder.isFenced || grant.view < emptySince {
+            holder.decline(grant.assignments, into: &effects)
+        } else {
+            receive(grant.assignments, &effects)
+        }
+        carryOut(effects)
+        turn()
+    }
+
+    func answer(_ attempts: [AttemptID]) -> HeldAttempts {
+        let (held, missing) = holder.answer(attempts)
+        return HeldAttempts(held: held, missing: missing)
+    }
+
+    func stop(_ attempt: AttemptID) {
+        var effects: [LeaseEffect] = []
+        holder.stop(attempt, timestamp: node.timestamp, into: &effects)
+        carryOut(effects)
+    }
+
+    private func carryOut(_ effects: [LeaseEffect]) {
+        for effect in effects {
+            switch effect {
+            case .run(let assignment): run(assignment)
+            case .stop(let attempt): runs[attempt]?.task.cancel()
+            case .reportsReady: node.colleagues.queue.onLoop { $0.turn() }
+            }
+        }
+    }
+
+    // MARK: Running
+
+    private func run(_ assignment: Assignment) {
+        let attempt = assignment.attempt
+        if !isOwn(attempt.ledger) {
+            begun.append(attempt)
+            if let owner = owner(of: attempt.ledger) { ranFor[owner, default: 0] += 1 }
+        }
+        guard let handler = handlers[assignment.spec.type] else {
+            #if PLANTED_BUGS
+            if PlantedBug.isActive(.typesIgnored) {
+                let failure = TaskFailure(type: "unknown_task_type", message: "no handler", isRetryable: false)
+                return node.scheduler.execute { [self] in onLoop { $0.ended(attempt, .failed(failure)) } }
+            }
+            #endif
+            // Its owner did not know that: it goes to another node. Not from here: the machine is in the middle of handing
+            // out slots.
+            return node.scheduler.execute { [self] in onLoop { $0.giveBack(attempt) } }
+        }
+        let input = TaskAttempt(
+            id: assignment.id, spec: assignment.spec, token: assignment.token,
+            deadline: Timestamp(milliseconds: node.timestamp.milliseconds + Int64(assignment.spec.timeout)),
+            workDirectory: node.configuration.workDirectory, node: node.name, parents: parents(of: assignment),
+            workflow: NodeService(node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
+            voice: voice(of: attempt),
+            fetch: { [node] id in await NodeService(node).result(of: id) })
+        let scheduler = node.scheduler
+        let gate = node.fence.gate
+        let pass = gate.pass
+        let beginning = Beginning()
+        let executor = handler.isBrief(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
+        let task = Task.detached(executorPreference: executor) { [self] in
+            // The loop has checked it; this thread may have been held up since.
+            let mayStart = gate.isOpen(for: pass, at: scheduler.boottime) && beginning.begin(at: scheduler.now)
+            let outcome =
+                mayStart ? await outcome(of: handler, input, attempt, isSuspect: assignment.isSuspect) : .released
+            scheduler.execute { self.onLoop { $0.ended(attempt, outcome) } }
+        }
+        let timer = timer(of: attempt, assignment.spec, after: .milliseconds(Int64(assignment.spec.timeout)))
+        runs[attempt] = Run(
+            task: task, timer: timer, given: node.now, beginning: beginning, taskType: assignment.spec.type)
+    }
+
+    private func timer(of attempt: AttemptID, _ spec: TaskSpec, after delay: Duration) -> any ScheduledAction {
+        node.scheduler.schedule(after: delay) { [self] in onLoop { $0.lookAtTime(of: attempt, spec) } }
+    }
+
+    private func parents(of assignment: Assignment) -> [ParentTask] {
+        zip(assignment.spec.dependencies.parents, assignment.parents).map { id, outcome in
+            ParentTask(
+                id: id, status: outcome?.end.name, result: outcome?.result, resultBytes: Int(outcome?.resultBytes ?? 0),
+                failure: outcome?.failure.map { ($0.type, $0.message) })
+        }
+    }
+
+    private func timeout(_ spec: TaskSpec) -> AttemptOutcome {
+        .failed(
+            TaskFailure(
+                type: "timeout", message: "the attempt took longer than its \(Double(spec.timeout) / 1000) s",
+                isRetryable: true))
+    }
+
+    /// One whose handler was not called in all that time goes back: another node may have a thread for it.
+    private func lookAtTime(of attempt: AttemptID, _ spec: TaskSpec) {
+        guard let run = runs[attempt] else { return }
+        if run.beginning.giveBack() {
+            node.logger.warning(
+                "no thread was free for a handler: others compute without a pause",
+                metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
+            // Its slot stays taken until a thread finds that out.
+            var effects: [LeaseEffect] = []
+            holder.giveUp(attempt, .released, into: &effects)
+            return carryOut(effects)
+        }
+        let rest = .milliseconds(Int64(spec.timeout)) - (node.now - run.began)
+        guard rest > .zero else { return timeIsUp(attempt, spec) }
+        runs[attempt] = Run(
+            task: run.task, timer: timer(of: attempt, spec, after: rest), given: run.given, beginning: run.beginning,
+            taskType: run.taskType)
+    }
+
+    /// The handler is told to end. If it does not, its outcome is reported without it.
+    private func timeIsUp(_ attempt: AttemptID, _ spec: TaskSpec) {
+        guard let run = runs[attempt] else { return }
+        runs[attempt]?.isTimedOut = true
+        run.task.cancel()
+        let outcome = timeout(spec)
+        let grace = node.scheduler.schedule(after: Limits.cancellationGrace) { [self] in
+            onLoop { pool in
+                guard pool.runs[attempt] != nil else { return }
+                pool.node.logger.error(
+                    "a handler does not end", metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
+                var effects: [LeaseEffect] = []
+                pool.holder.giveUp(attempt, outcome, into: &effects)
+                pool.carryOut(effects)
+            }
+        }
+        runs[attempt] = Run(
+            task: run.task, timer: grace, given: run.given, beginning: run.beginning, taskType: spec.type,
+            isTimedOut: true)
+    }
+
+    private func ended(_ attempt: AttemptID, _ outcome: AttemptOutcome) {
+        guard !isStopped else { return }
+        var outcome = outcome
+        if let run = runs.removeValue(forKey: attempt) {
+            run.timer.cancel()
+            // It was never begun: that took no time, and no time was up.
+            if case .released = outcome { return giveBack(attempt) }
+            let elapsed = node.now - run.began
+            thief.measured(elapsed)
+            durations.measured(elapsed, of: run.taskType)
+            if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
+                // A success that came after its time was up is one all the same: nobody else has begun yet.
+                if case .completed = outcome {} else { outcome = timeout(spec) }
+            }
+        }
+        if case .stopped = outcome,
+            holder.running.first(where: { $0?.assignment.attempt == attempt })??.isStopped != true
+        {
+            // It was not asked to stop: the handler cancelled itself.
+            outcome = .failed(
+                TaskFailure(type: "handler_error", message: "the handler was cancelled from within", isRetryable: true))
+        }
+        var effects: [LeaseEffect] = []
+        holder.ended(attempt, outcome, timestamp: node.timestamp, into: &effects)
+        carryOut(effects)
+        node.colleagues.queue.onLoop { $0.turn() }
+    }
+
+    /// The gate was closed when the handler was about to be called.
+    private func giveBack(_ attempt: AttemptID) {
+        var effects: [LeaseEffect] = []
+        holder.ended(attempt, .released, timestamp: node.timestamp, into: &effects)
+        carryOut(effects)
+        node.colleagues.queue.onLoop { $0.turn() }
+    }
+
+    // MARK: Reports
+
+    func settled(_ attempts: [AttemptID]) {
+        holder.settled(attempts)
+        for attempt in attempts { firstReported[attempt] = nil }
+    }
+
+    /// Their owner has them, and cannot commit them now: its disk is full, or it reaches no majority.
+    func noted(_ attempts: [AttemptID]) {
+        for attempt in attempts where firstReported[attempt] != nil { firstReported[attempt] = node.now }
+    }
+
+    func owner(of ledger: LedgerID) -> NodeName? { view?.ledger(ledger)?.primary.name }
+    private func isOwn(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
+
+    /// Sends what this turn has brought: reports, beginnings, requests for work.
+    func turn() {
+        guard !isStopped else { return }
+        tellOwners()
+        steal()
+    }
+
+    func tellOwners() {
+        guard !isStopped else { return }
+        // In this order: an attempt that ended in the turn in which it began has a beginning all the same.
+        tellBegun()
+        report()
+    }
+
+    /// Reports what ended since the last turn; and, each `Limits.reportInterval`, all that is not settled.
+    private func report() {
+        guard let view else { return }
+        let now = node.now
+        let isRound = now >= nextRound
+        let reports = isRound ? holder.unsettled : holder.takeFresh()
+        if isRound {
+            _ = holder.takeFresh()
+            nextRound = now + Limits.reportInterval
+        }
+        guard !reports.isEmpty else { return }
+        var due: [NodeName: [AttemptReport]] = [:]
+        var hopeless: [AttemptID] = []
+        for report in reports {
+            let attempt = report.attempt
+            guard let ledger = view.ledger(attempt.ledger) else {
+                // Numbers are given once: a ledger that is no longer listed is gone for good.
+                if attempt.ledger < view.nextLedger { hopeless.append(attempt) }
+                continue
+            }
+            if let first = firstReported[attempt], now - first > Limits.reportPatience {
+                hopeless.append(attempt)
+                continue
+            }
+            due[ledger.primary.name, default: []].append(report)
+        }
+        for (name, batch) in due.sorted(by: { $0.key < $1.key }) {
+            let isSent = send(batch, to: name)
+            // Its time begins anew when there is an owner that can take it.
+            for report in batch { firstReported[report.attempt] = isSent ? firstReported[report.attempt] ?? now : nil }
+        }
+        if !hopeless.isEmpty {
+            tellHopeless(hopeless)
+            settled(hopeless)
+        }
+    }
+
+    /// Their tasks run again, if somebody still has them.
+    private func tellHopeless(_ attempts: [AttemptID]) {
+        for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
+            let ids = attempts.prefix(Limits.namedOutcomes).map { "\($0.id)" }.joined(separator: ", ")
+            node.logger.warning(
+                "outcomes are given up, since nobody wants them",
+                metadata: [
+                    "count": "\(attempts.count)", "ledger": "\(ledger)", "tasks": "\(ids)",
+                    "owner": "\(owner(of: ledger)?.rawValue ?? "none: the ledger is gone")",
+                ])
+        }
+    }
+
+    /// - Returns: whether it may arrive.
+    private func send(_ reports: [AttemptReport], to name: NodeName) -> Bool {
+        guard let owner = node.process(name) else { return false }
+        return node.tell(.report, reports, to: owner, within: .reports, \.cost)
+    }
+
+    private func tellBegun() {
+        guard !begun.isEmpty, let view else { return }
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.beginningsNotTold) { return begun.removeAll() }
+        #endif
+        var byOwner: [NodeName: [AttemptID]] = [:]
+        for attempt in begun {
+            if let owner = view.ledger(attempt.ledger)?.primary.name { byOwner[owner, default: []].append(attempt) }
+        }
+        begun.removeAll()
+        for name in byOwner.keys.sorted() {
+            guard let id = node.peers[name], let attempts = byOwner[name] else { continue }
+            node.tell(.began, attempts, to: id)
+        }
+    }
+
+    // MARK: Stealing
+
+    private var turningSlots: Int {
+        let now = node.now
+        return runs.values.count { run in
+            durations.isMeasured(run.taskType) && now - run.began <= durations.mean(of: run.taskType) * 2
+        }
+    }
+
+    private func steal() {
+        let queue = node.colleagues.queue.onLoop {
+            (ready: $0.owner.ownReadyCount, head: $0.headPriority, isPaused: $0.owner.isPaused)
+        }
+        let own = Thief.Own(
+            slots: holder.slots, freeSlots: holder.freeSlots, turningSlots: turningSlots, held: holder.heldCount,
+            heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.mean(of: $1) }, ready: queue.ready,
+            headPriority: queue.head, isPaused: queue.isPaused || isDraining)
+        for ask in thief.asks(own, at: node.now) {
+            guard let minimum = Priority(Int(ask.minimumPriority)) else { continue }
+            node.tell(.steal, StealRequest(wanted: ask.wanted, minimumPriority: minimum), to: ask.victim)
+        }
+    }
+}
+
+extension Bound {
+    /// Outcomes in one message.
+    static let reports = Bound(bytes: 4 << 20)
+}
+
+extension Limits {
+    /// An outcome that is not settled is reported again after so long.
+    static let reportInterval = Duration.seconds(1)
+    /// An outcome of a task that its owner does not know is kept for so long.
+    static let reportPatience = Duration.seconds(120)
+    /// Tasks that one line of the log names.
+    fileprivate static let namedOutcomes = 20
+    /// A handler that was cancelled has so long to end before it is given up.
+    static let cancellationGrace = Duration.seconds(5)
+}

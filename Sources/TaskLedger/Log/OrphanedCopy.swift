@@ -1,0 +1,230 @@
+public import ApusPrimitives
+
+/// All that a copy holds, as entries that other ledgers can adopt: for a copy whose ledger was given up, or has another history
+/// by now, since a view was forced by nodes that did not know what is held here.
+///
+/// A ledger that has a task passes it over. What has ended is told with its end; of workflows only those that are open, since
+/// the end of one is decided anew by who adopts it, and might undo its steps again.
+///
+/// A task that may start only once, and has not ended here, may have started since: it ends as failed.
+///
+/// The delivery that tells of a task's end goes with that task, whose new ledger would make another one.
+///
+/// A task with a key stays behind if this process has accepted it and could not commit that: its client was told to ask again, and
+/// the key may stand for another task by now.
+public struct OrphanedCopy: Sendable {
+    /// What is adopted together.
+    public struct Item: Sendable {
+        /// Of the task, or of the workflow that it is about.
+        public var id: TaskID
+        public var spec: TaskSpec
+        public var events: [LedgerEvent]
+
+        fileprivate var cost: Int { events.reduce(0) { $0 + $1.cost } }
+    }
+
+    /// Accepted here, and nobody was told.
+    private var unconfirmed: Set<TaskID> = []  // Bound: tasks of the ledger.
+    private var areUnconfirmedKnown = false
+    /// Up to which entry they were looked for.
+    private var lookedUpTo: UInt64 = 0
+    /// The steps of each workflow that is open.
+    private var steps: [TaskID: [TaskID]] = [:]  // Bound: tasks of the ledger.
+    private var areStepsKnown = false
+    private var last: TaskID?
+    private var isWalked = false
+    /// What did not fit any more, the next one last.
+    private var waiting: [Item] = []
+
+    public var isDone: Bool { isWalked && waiting.isEmpty }
+
+    public init() {}
+
+    /// The part of the cluster's keys whose home is to have a task when the task's own ledger is none any more: all nodes choose the
+    /// same one.
+    public static func shard(of id: TaskID, _ spec: TaskSpec) -> KeyShard {
+        spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
+    }
+
+    /// An idempotency key that stands for a task which was taken in from another ledger: a second copy of that ledger may come
+    /// long after, when the task is forgotten. It belongs to the shard by which the task was taken in, and moves with that.
+    public static func mark(of id: TaskID, in shard: KeyShard) -> KeyName {
+        KeyName(key: "\(markPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
+    }
+
+    /// Of what the copy of a ledger may have missed (`TaskOwner.markMissed`).
+    static func missed(by ledger: LedgerID) -> KeyName { KeyName(key: "\(markPrefix)missed/\(ledger)") }
+
+    static func isMark(_ name: KeyName) -> Bool { name.key.hasPrefix(markPrefix) }
+
+    private static let markPrefix = TaskSpec.reserved + "bequest/"
+
+    /// An ordering key of each shard, which no client may use.
+    private static let lanes: [String] = {
+        var lanes: [KeyShard: String] = [:]
+        var number = 0
+        while lanes.count < Limits.keyShards {
+            let lane = "\(markPrefix)\(number)"
+            let shard = KeyShard(of: lane, in: .ordering)
+            if lanes[shard] == nil { lanes[shard] = lane }
+            number += 1
+        }
+        return lanes.sorted { $0.key < $1.key }.map(\.value)
+    }()
+
+    /// What comes next, as one part: perhaps nothing, though more follows. Goes through so many tasks at most.
+    public mutating func next(
+        of copy: LedgerCopy, tasks limit: Int, within bound: Bound = .offer, at now: Timestamp
+    ) -> [Item] {
+        var items: [Item] = []
+        var room = bound.room
+        var rest = limit
+        while !room.isFull {
+            if let item = waiting.last {
+                guard room.take(item.cost, count: item.events.count) else { break }
+                waiting.removeLast()
+                items.append(item)
+            } else if rest > 0, !areUnconfirmedKnown {
+                rest -= lookForUnconfirmed(in: copy, limit: rest)
+            } else if rest > 0, !isWalked {
+                rest -= 1
+                look(at: copy.state.tasks.next(after: last), of: copy, now)
+            } else {
+                break
+            }
+        }
+        return items
+    }
+
+    /// Returns how many entries it went through.
+    private mutating func lookForUnconfirmed(in copy: LedgerCopy, limit: Int) -> Int {
+        let start = lookedUpTo
+        guard let entries = copy.unconfirmed(after: &lookedUpTo, limit: limit) else {
+            areUnconfirmedKnown = true
+            return 0
+        }
+        for entry in entries {
+            switch entry.event {
+            case .accepted(let acceptance): unconfirmed.insert(acceptance.id)
+            case .acceptedTogether(let acceptances): if let first = acceptances.first { unconfirmed.insert(first.id) }
+            default: break
+            }
+        }
+        return Int(min(lookedUpTo - start, UInt64(limit)))
+    }
+
+    private mutating func look(at record: TaskRecord?, of copy: LedgerCopy, _ now: Timestamp) {
+        last = record?.id
+        guard let record else {
+            isWalked = areStepsKnown
+            areStepsKnown = true
+            return
+        }
+        if !areStepsKnown {
+            if let part = record.spec.workflow, part.isStep { steps[part.workflow, default: []].append(record.id) }
+        } else if record.spec.homeShard != nil, unconfirmed.contains(record.id) {
+            return
+        } else if record.spec.workflow != nil {
+            waiting = story(of: record, in: copy, now).reversed()
+        } else if !Self.goesWithAnother(record, in: copy) {
+            let events = [.accepted(Acceptance(record))] + Self.outcome(of: record, in: copy, now)
+            waiting = [Item(id: record.id, spec: record.spec, events: events)]
+        }
+    }
+
+    /// Whether it tells of the end of a task that is bequeathed as well.
+    private static func goesWithAnother(_ record: TaskRecord, in copy: LedgerCopy) -> Bool {
+        guard record.spec.isDelivery,
+            let label = record.spec.metadata.first(where: { $0.key == TaskSpec.deliveryLabel }),
+            let told = TaskID(label.value).flatMap({ copy.state[$0] }), told.isCalledBack, told.deliveryID == record.id
+        else { return false }
+        guard let part = told.spec.workflow else { return true }
+        return part.isStep && copy.state[part.workflow]?.status.isFinal == false
+    }
+
+    /// Its end, and the delivery that tells of it with what became of that. Of a task that is open: how many nodes were lost with it,
+    /// since it may have been the cause.
+    private static func outcome(of record: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [LedgerEvent] {
+        guard let end = end(of: record, at: now) else {
+            let losses = Int(record.fruitlessInterruptions) + (record.lease?.isStarted == true ? 1 : 0)
+            return Array(
+                repeating: .interrupted(record.id, .inLostLedger, isBlamed: true, at: now),
+                count: min(losses, Int(Limits.interruptions) - 1))
+        }
+        guard record.isCalledBack, let delivery = record.deliveryID.flatMap({ copy.state[$0] }) else { return [end] }
+        return [end, .calledBack(record.id, Acceptance(delivery))]
+            + [Self.end(of: delivery, at: now)].compactMap(\.self)
+    }
+
+    /// The workflow with its steps and what has failed of them; then each success by itself, since results may be large.
+    ///
+    /// A step that may start only once would start again before its success arrives, so that comes with the workflow. Where it would
+    /// make the part too large for a request, its end is told without the result. What has failed beyond that comes by itself, too.
+    private func story(of root: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [Item] {
+        guard root.spec.isWorkflow, !root.status.isFinal else { return [] }
+        let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
+        var parts: [[LedgerEvent]] = [[.acceptedTogether(([root] + steps).map { Acceptance($0) })]]
+        var room = Bound.story.room
+        _ = room.take(parts[0][0].cost)
+        for step in steps {
+            let outcome = Self.outcome(of: step, in: copy, now)
+            guard let end = outcome.first else { continue }
+            let isOnce = step.spec.delivery == .atMostOnce
+            if end.isEndWithoutSuccess || !step.status.isFinal || isOnce,
+                room.take(outcome.reduce(0) { $0 + $1.cost }, count: outcome.count)
+            {
+                parts[0] += outcome
+            } else if isOnce {
+                parts[0].append(Self.interrupted(step, "its result was too large to be rescued", now))
+            } else {
+                parts.append(outcome)
+            }
+        }
+        return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
+    }
+
+    /// As that of a first run, which it is to those who adopt it.
+    private static func end(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
+        let end = record.finishedAt ?? now
+        let token = Token(run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)
+        switch record.status {
+        case .completed:
+            guard let result = record.result, let worker = record.worker else { return nil }
+            return .completed(record.id, token, result: result, by: worker, at: end)
+        case .failed:
+            guard let failure = record.failure else { return nil }
+            return .failed(record.id, token, failure, by: record.worker, at: end)
+        case .cancelled: return .cancelled(record.id, at: end)
+        case .expired: return .expired(record.id, at: end)
+        case .scheduled, .blocked, .pending, .processing:
+            guard record.spec.delivery == .atMostOnce else { return nil }
+            return interrupted(
+                record, "every copy is lost that knew whether it has started, and it may be started only once", now)
+        }
+    }
+
+    private static func interrupted(_ record: TaskRecord, _ why: String, _ now: Timestamp) -> LedgerEvent {
+        let failure = TaskFailure(type: "interrupted", message: why, isRetryable: false)
+        let token = Token(run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)
+        return .failed(record.id, token, failure, by: nil, at: now)
+    }
+}
+
+extension Acceptance {
+    /// As it was accepted, or as a client has changed it since.
+    fileprivate init(_ record: TaskRecord) {
+        self.init(
+            id: record.id, spec: record.spec, enqueuedAt: record.enqueuedAt,
+            due: record.status == .scheduled ? record.due : nil, expires: record.expires)
+    }
+}
+
+extension Token {
+    /// Of attempts in a ledger that is none any more: they count, and decide nothing.
+    static let inLostLedger = Token(run: 1, term: Term(0), attempt: 0)
+}
+
+extension Bound {
+    /// Events of a workflow that are adopted together: they are one message. A thousand steps may need one more each.
+    fileprivate static let story = Bound(count: 1024, bytes: Limits.frameBytes * 3 / 4)
+}

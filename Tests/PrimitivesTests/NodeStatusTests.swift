@@ -1,0 +1,10 @@
+import ApusPrimitives
+import Testing
+
+@Suite struct NodeStatusTests {
+    @Test func theShareOfKeysTakesEveryNumberOfANeighbour() {
+        #expect(NodeStatus.Keys(count: .max, bytes: .max, limit: 0).tightShare == .max)
+        #expect(NodeStatus.Keys(count: 1, bytes: 95 << 20, limit: 100 << 20).tightShare == 95)
+        #expect(NodeStatus.Keys(count: 1, bytes: 1 << 20, limit: 100 << 20).tightShare == nil)
+    }
+}
