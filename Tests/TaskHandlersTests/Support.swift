@@ -147,7 +147,7 @@ enum Oracle {
 
         func end() {
             input.fileHandleForWriting.closeFile()
-            process.waitUntilExit()
+            _ = Oracle.status(of: process)
         }
     }
 
@@ -159,7 +159,16 @@ enum Oracle {
         process.standardOutput = pipe
         try process.run()
         let output = pipe.fileHandleForReading.readDataToEndOfFile()
+        return (status(of: process), Array(output))
+    }
+
+    /// Asks the kernel first: Foundation may miss the end of a process while other tests start theirs, and then waits for ever.
+    private static func status(of process: Process) -> Int32 {
+        var end = siginfo_t()
+        if waitid(P_PID, id_t(process.processIdentifier), &end, WEXITED | WNOWAIT) == 0 {
+            return end._sifields._sigchld.si_status
+        }
         process.waitUntilExit()
-        return (process.terminationStatus, Array(output))
+        return process.terminationStatus
     }
 }
