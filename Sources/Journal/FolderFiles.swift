@@ -133,10 +133,7 @@ final class FolderFiles: @unchecked Sendable {
         case .append(let name, let bytes): try append(bytes, to: name)
         case .pad(let name, let limit):
             if padded == nil { padded = PaddedFile(name, at: path(name), upTo: limit, calls: calls) }
-        case .truncate(let name, let length):
-            if padded?.name == name { padded = nil }
-            let descriptor = try descriptor(of: name)
-            try call("truncate \(path(name))") { ftruncate(descriptor, off_t(length)) }
+        case .truncate(let name, let length): try truncate(name, to: length)
         case .rewrite(let name, let offset): try rewrite(name, from: offset)
         case .sync(let name): try sync(name)
         case .rename(let name, let new):
@@ -213,6 +210,18 @@ final class FolderFiles: @unchecked Sendable {
                 if code != EINTR { throw SystemError(operation: "write \(path(name))", code: code) }
             }
         }
+    }
+
+    /// A cut frees the room that was reserved behind the file's end, too. That is taken again: outcomes need it when the disk is full.
+    private func truncate(_ name: String, to length: Int) throws(SystemError) {
+        if padded?.name == name { padded = nil }
+        let descriptor = try descriptor(of: name)
+        var before = stat()
+        try call("look at \(path(name))") { fstat(descriptor, &before) }
+        try call("truncate \(path(name))") { ftruncate(descriptor, off_t(length)) }
+        let room = Int(before.st_blocks) * 512
+        // Dropped: the journal counts on no room in a file that was cut.
+        if room > Int(before.st_size) + Limits.paddingBytes { _ = calls.reserve(room, descriptor) }
     }
 
     /// The descriptors that are kept append, wherever one asks them to write.

@@ -55,6 +55,18 @@ private func pads() async throws -> Bool {
         }
     }
 
+    @Test func reservedRoomStaysWhenZerosAreCut() async throws {
+        try await withFolder { folder in
+            try DiskVolume(folder).performNow([
+                .create("a", reserving: 1 << 20), .append("a", [1]), .pad("a", upTo: 1 << 20), .append("a", [2]),
+                .truncate("a", to: 2),
+            ])
+            var status = stat()
+            stat(folder + "/a", &status)
+            #expect(status.st_size == 2 && status.st_blocks >= 2048)
+        }
+    }
+
     /// Only the last segment may have zeros: released versions take them for a torn tail there, and for damage elsewhere.
     @Test(arguments: [true, false]) func aJournalThatWasNotClosedOpensWhole(hasRing: Bool) async throws {
         try await withFolder { folder in

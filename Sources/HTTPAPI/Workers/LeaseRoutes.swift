@@ -110,7 +110,12 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         var (wish, outcomes) = try LeaseParser.request(request.body)
         wish.card = try WorkerCard(of: request.headers)
-        let settled = outcomes.isEmpty ? (verdicts: [], tasks: []) : await service.settle(outcomes, asking: wish)
+        var settled = outcomes.isEmpty ? (verdicts: [], tasks: []) : await service.settle(outcomes, asking: wish)
+        if request.client.hasLeft, !settled.tasks.isEmpty {
+            // Nobody would get them: others need not wait until their leases end.
+            _ = await service.settle(settled.tasks.map { ($0.lease, .released) })
+            settled.tasks = []
+        }
         let verdicts = documents(settled.verdicts, on: outcomes)
         if wish.wait > quietTime {
             request.mayBegin(with: json(LeasesDocument([], stopped: [], verdicts: verdicts)))

@@ -243,7 +243,7 @@ final class ViewKeeper: @unchecked Sendable {
     private func persist(_ record: VoterRecord, _ ticket: UInt64) {
         newestTicket = ticket
         node.volume.replace(StoredNode.viewFile, with: record.fileBytes()) { [self, epoch] result in
-            if epoch == epoch { persisted(record, ticket, result) }
+            if self.epoch == epoch { persisted(record, ticket, result) }
         }
     }
 
@@ -258,7 +258,7 @@ final class ViewKeeper: @unchecked Sendable {
             isDiskFull = true
             _ = node.scheduler.schedule(after: Limits.viewRest) { [self, epoch] in
                 // A later record has this one in it.
-                if epoch == epoch, !isStopped, newestTicket == ticket { persist(record, ticket) }
+                if self.epoch == epoch, !isStopped, newestTicket == ticket { persist(record, ticket) }
             }
         case .failure(let error):
             // Nothing that rests on this record is said: the node neither votes nor installs. It cannot go on like

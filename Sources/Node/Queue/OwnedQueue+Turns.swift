@@ -37,7 +37,7 @@ extension OwnedQueue {
         advanceWorkflows()
         if owner.owesCallbacks { owner.callBack(at: node.now) }
         owner.slotsFree(slots.onLoop { $0.freeSlots })
-        claimCredits(for: owner.freeSlots + parking.wanted + desks.wanted)
+        claimCredits(for: room)
         var starts: [OwnerEffect] = []
         owner.startReady(at: node.now, timestamp: node.timestamp, into: &starts)
         for case .start(let assignment) in starts where !slots.isBrief(assignment.spec) {
@@ -62,6 +62,8 @@ extension OwnedQueue {
         if owner.readyCount > 0 { lookAtStanding() }
         serveThieves()
         callWorkers()
+        // What has just started may have used the last credit of its queue.
+        claimCredits(for: room)
         let ready = owner.readyCount
         passOn(copies: true)
         // Commits without backups, and what they led to, are seen at once.
@@ -75,6 +77,9 @@ extension OwnedQueue {
         node.colleagues.slots.onLoop { $0.turn() }
         hastenUpkeep()
     }
+
+    /// Tasks that could start now, here or elsewhere.
+    private var room: Int { owner.freeSlots + parking.wanted + desks.wanted }
 
     var hasMoreToDecide: Bool {
         owner.hasQuestions(at: node.now) || owner.hasStirredWorkflows || owner.owesCallbacks || !batches.isEmpty

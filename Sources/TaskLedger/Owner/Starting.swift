@@ -5,7 +5,7 @@ extension TaskOwner {
     /// Slots of this node that nothing runs in or waits for.
     public var freeSlots: Int { slots.free }
 
-    /// Slots became free, or are taken by tasks of other owners: the worker pool says how many are free now.
+    /// Slots became free, or are taken by tasks of other owners: the pool says how many are free now.
     public mutating func slotsFree(_ count: Int) { slots.noteIdle(count) }
 
     /// Starts the best ready tasks as long as slots are free.

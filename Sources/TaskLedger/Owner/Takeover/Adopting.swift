@@ -210,7 +210,7 @@ extension Acceptance {
 }
 
 extension KeyBinding {
-    /// Of a bequest's mark: the ledger that has taken the task in.
+    /// Of an orphaned copy's mark: the ledger that has taken the task in.
     fileprivate var heir: LedgerID { LedgerID(UInt32(truncatingIfNeeded: body.high)) }
 }
 
