@@ -88,7 +88,10 @@ class Node:
 
     def ended(self, id, within=60):
         """The task, once it has ended."""
-        return until(lambda: (task := self.task(id, wait=5))["status"] in ("completed", "failed", "cancelled") and task, f"{id} has ended", within)
+        try:
+            return until(lambda: (task := self.task(id, wait=5))["status"] in ("completed", "failed", "cancelled") and task, f"{id} ends", within)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.ask('GET', f'/api/tasks/{id}/events')}") from None
 
     def cancel_all(self):
         """What a test has left would go to the worker of the next one."""

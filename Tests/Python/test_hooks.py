@@ -219,6 +219,7 @@ def test_one_trace_goes_from_the_submission_to_the_attempt(run):
     print(*sorted(f"{span.name}: {span.status.status_code.name}" for span in told), sep="\\n")
     """, beside=True)
     assert program.code() == 0, program.output
-    assert program.output.splitlines() == [
+    # The log of the failure comes before them.
+    assert [line for line in program.output.splitlines() if line.endswith((": UNSET", ": ERROR"))] == [
         "order: UNSET", *["process inner: UNSET"] * 2, "process outer: ERROR", "process outer: UNSET", *["submit inner: UNSET"] * 2,
         *["submit outer: UNSET"] * 2]

@@ -322,6 +322,24 @@ def test_what_a_killed_process_has_said_last_is_told(serve, node):
     assert node.ended(node.submit("last", {"count": 5}, retry={"base": 0.1}))["result"] == 5
 
 
+def test_processes_that_die_together_and_at_once_hold_up_no_task(serve, node):
+    """Each has something to tell, and some die while the keeper still waits for quick outcomes."""
+    worker = serve("""
+        import apus, os
+
+        @apus.task
+        def sudden() -> int:
+            if apus.current.attempt < 6:
+                apus.current.progress(0.5)
+                os._exit(3)
+            return 1
+        """, "--slots", "8")
+    first = node.submit("sudden", {}, max_retries=0)
+    batch = node.ask("POST", "/api/tasks/batch", [{"task_type": "sudden", "payload": {}, "max_retries": 9, "retry": {"base": 0.01}}] * 16)
+    assert [node.ended(told["id"], within=20)["result"] for told in batch["results"]] == [1] * 16, worker.output
+    assert node.ended(first)["error"]["type"] == "exited"
+
+
 def test_check_shows_what_the_code_says(tmp_path):
     (tmp_path / "tasks.py").write_text(textwrap.dedent("""
         import apus

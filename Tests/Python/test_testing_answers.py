@@ -191,6 +191,9 @@ class Asker:
         path, _, until = path.partition("?until=")
         while True:
             status, answer = self.ask(method, path, body)
+            if method == "DELETE" and "/workflows/" in path and status == 200:
+                # A node answers while its steps are being cancelled.
+                return status, {name: answer[name] for name in ("id", "cancel_requested")}
             if not until or answer["finished_at"]:
                 return status, answer
 

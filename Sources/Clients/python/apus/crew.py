@@ -120,7 +120,8 @@ class Process:
 
     def take_back(self, most: int) -> int:
         """Has it not begun so many of the last ones, if it has not yet. Returns how many."""
-        count = self.claims.take(most) if most else 0
+        # The claims of one that has died are closed, and their number may be that of another file by now.
+        count = self.claims.take(most) if most and self.claims.is_open else 0
         self.count -= count
         return count
 

@@ -159,6 +159,7 @@ class Claims:
         self.taken = taken
         #: Only the keeper can give some.
         self.given = given
+        self.is_open = True
 
     @staticmethod
     def make() -> Claims:
@@ -178,6 +179,7 @@ class Claims:
             return 0
 
     def close(self) -> None:
+        self.is_open = False
         os.close(self.taken)
         if self.given is not None:
             os.close(self.given)

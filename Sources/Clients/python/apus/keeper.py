@@ -63,6 +63,8 @@ class Keeper:
         self.options = options
         self.nodes = apus._Addresses(options.nodes)
         self.progress = Link(self.nodes)
+        #: That link has one question at a time, and several processes may die together.
+        self.progress_turn = asyncio.Lock()
         self.files = Files([])
         #: Of attempts whose process has ended.
         self.burials: set[asyncio.Task[None]] = set()
@@ -296,7 +298,9 @@ class Keeper:
     async def tell_progress(self, attempt: Attempt) -> None:
         """If something has changed. Processes with a loop tell it themselves."""
         process = attempt.process
-        if process and process.desk and not process.desk.is_async:
+        if not process or not process.desk or process.desk.is_async:
+            return
+        async with self.progress_turn:
             lease, _, news = process.page.told().partition(b" ")
             if lease == attempt.lease.encode() and news != attempt.news:
                 attempt.news = news
