@@ -27,7 +27,8 @@ def test_a_log_driver_that_stands_still_stops_nothing(network):
     assert "nobody reads the log of node-1" in node.warns("log")
     # Who reads again is told how much is missing, and then all that comes.
     with os.fdopen(reader, "rb") as log:
+        # Only then is there room for the next line.
+        assert any(b"lines of this log are missing" in line for line in log)
         node.process.terminate()
-        said = log.read().decode()
-    assert "lines of this log are missing" in said and "SIGTERM" in said
+        assert b"SIGTERM" in log.read()
     assert node.process.wait(60) == 0
