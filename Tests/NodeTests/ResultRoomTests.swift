@@ -42,4 +42,12 @@ import Testing
         #expect(room.share(copies: 1, isArchived: true).bytes == 0)
         #expect(room.share(copies: 1, isArchived: false).bytes == 6 << 30)
     }
+
+    /// Without a registry the files are all there is of these results.
+    @Test func aStartOnAFullDiskCostsNoResults() {
+        var room = Self.room(100 << 20, left: 0)
+        #expect(room.share(copies: 2, isArchived: false).bytes >= 100 << 20)
+        room.measured(1500 << 20)
+        #expect(room.share(copies: 2, isArchived: false).bytes == 300 << 20)
+    }
 }

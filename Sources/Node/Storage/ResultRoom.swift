@@ -11,12 +11,12 @@ struct ResultRoom: Sendable {
     var bytes = 0
     /// Bytes that the disk has left; nil: it does not say.
     private var left: Int?
-    /// The greatest limit so far.
-    private var best = 0
+    /// The greatest limit so far; nil: this process has only seen a disk without room, which says nothing of what there was.
+    private var best: Int?
 
     mutating func measured(_ left: Int?) {
         self.left = left
-        best = max(best, limit)
+        if !isTight { best = max(best ?? 0, limit) }
     }
 
     var limit: Int { left.map { bytes / 2 + max(0, $0) / 2 } ?? Limits.keptResultBytes }
@@ -32,7 +32,7 @@ struct ResultRoom: Sendable {
     func share(copies: Int, isArchived: Bool) -> TaskOwner.FileRoom {
         // Holders hear only after a while that one is not needed any more.
         TaskOwner.FileRoom(
-            count: Limits.keptResults / 4 * 3 / copies, bytes: (isArchived ? limit : best) / 4 * 3 / copies)
+            count: Limits.keptResults / 4 * 3 / copies, bytes: (isArchived ? limit : best ?? .max) / 4 * 3 / copies)
     }
 }
 
