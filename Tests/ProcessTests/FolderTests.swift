@@ -17,6 +17,9 @@ extension ProcessTests {
 
         private func contents(_ path: String) throws -> Data { try Data(contentsOf: URL(filePath: path)) }
 
+        /// Without the zeros that a killed node leaves behind the end of its segment.
+        private func writtenCount(_ bytes: Data) -> Int { bytes.lastIndex { $0 != 0 }.map { $0 + 1 } ?? 0 }
+
         /// It ends by itself with the exit code of a wrong configuration or environment, and says all of it.
         private func expectRefusal(of node: TestNode, saying words: String...) async throws {
             let (code, output) = try await node.startInVain()
@@ -66,7 +69,7 @@ extension ProcessTests {
                 let segment = try #require(try segments(of: node).first)
                 var bytes = try contents(segment)
                 // Not at the end: much that was synced follows.
-                bytes[bytes.count / 3] ^= 1
+                bytes[writtenCount(bytes) / 3] ^= 1
                 try bytes.write(to: URL(filePath: segment))
                 let name = URL(filePath: segment).lastPathComponent
                 try await expectRefusal(of: node, saying: "\(name) is damaged at offset", "apus journal repair")
@@ -118,7 +121,7 @@ extension ProcessTests {
                 switch tail {
                 case .garbage: bytes += (0..<100).map { _ in UInt8.random(in: 0...255) }
                 case .zeros: bytes += [UInt8](repeating: 0, count: 5000)
-                case .cut: bytes.removeLast(7)
+                case .cut: bytes.resetBytes(in: writtenCount(bytes) - 7..<bytes.count)
                 }
                 try bytes.write(to: URL(filePath: segment))
                 let before = try node.logLength
@@ -126,7 +129,8 @@ extension ProcessTests {
                 try await cluster.awaitHealthy()
                 let log = try contents(node.log).dropFirst(before)
                 let text = String(decoding: log, as: UTF8.self)
-                #expect(text.contains(URL(filePath: segment).lastPathComponent), "it says what was cut:\n\(text)")
+                let isTold = text.contains(URL(filePath: segment).lastPathComponent)
+                #expect(isTold == (tail != .zeros), "it says what was cut, but for padding:\n\(text)")
                 let tasks = try await cluster.outcomes(of: ids)
                 #expect(tasks.allSatisfy { $0.status == "completed" && $0.result?.text == #""kept""# })
             }
