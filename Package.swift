@@ -6,6 +6,7 @@ import PackageDescription
 //
 //     Primitives  Digests  Apus
 //     ApusTesting  Membership  Views  TaskLedger  WorkStealing  Schedules  EventLoop
+//     Sealing
 //     Wire  Service  Journal  Registry  TaskExecution  WebServer  WebClient
 //     Peers  APIModel  TaskHandlers
 //     Node  HTTPAPI  Traces
@@ -90,6 +91,7 @@ let package = Package(
 
         room("ApusWire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"]),
         room("ApusEventLoop", ["ApusPrimitives", "ApusCLibuv"]),
+        room("ApusSealing", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"]),
         room("ApusJournal", ["ApusPrimitives", "ApusEventLoop"]),
         room("ApusRegistry", ["ApusPrimitives", "ApusEventLoop", "ApusCHiredis"]),
         room("ApusWebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
@@ -199,6 +201,7 @@ let package = Package(
 
         tests("PrimitivesTests", ["ApusPrimitives"]),
         tests("DigestsTests", ["ApusDigests"]),
+        tests("SealingTests", ["ApusPrimitives", "ApusEventLoop", "ApusSealing"]),
         tests(
             "WebServerTests",
             ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes]),

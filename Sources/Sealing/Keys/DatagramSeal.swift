@@ -1,0 +1,37 @@
+/// Seals the datagrams of gossip, and opens them. For one thread.
+///
+///     "AS" · version 1 · id of the key (4) · tag (16) · the datagram, encrypted
+///
+/// The tag covers the first 7 bytes, too. There is no window against replays: generations and incarnations order all news already.
+public final class DatagramSeal {
+    /// What the seal adds to a datagram.
+    public static let bytes = headerBytes + SyntheticIV.tagBytes
+    private static let beginning: [UInt8] = [UInt8(ascii: "A"), UInt8(ascii: "S"), 1]
+    private static let headerBytes = 7
+
+    private let cipher: SyntheticIV
+
+    /// Nil: this OpenSSL has no AES-256-SIV.
+    public init?() {
+        guard let cipher = SyntheticIV() else { return nil }
+        self.cipher = cipher
+    }
+
+    /// The key that a datagram says it is sealed with; nil: it is not sealed.
+    public static func key(of datagram: ArraySlice<UInt8>) -> KeyID? {
+        guard datagram.count >= headerBytes, datagram.starts(with: beginning) else { return nil }
+        return KeyID(datagram.prefix(headerBytes).dropFirst(beginning.count))
+    }
+
+    /// - Returns: nil: OpenSSL has no memory.
+    public func seal(_ datagram: [UInt8], with key: ClusterKey) -> [UInt8]? {
+        let header = Self.beginning + key.id.bytes
+        return cipher.seal(datagram, beside: header, key: key.gossipKey).map { header + $0 }
+    }
+
+    /// - Returns: nil: it was made without this key, or cut or changed on its way.
+    public func open(_ datagram: ArraySlice<UInt8>, with key: ClusterKey) -> [UInt8]? {
+        cipher.open(
+            datagram.dropFirst(Self.headerBytes), beside: Array(datagram.prefix(Self.headerBytes)), key: key.gossipKey)
+    }
+}
