@@ -229,7 +229,7 @@ let package = Package(
                 "ApusWebServer", "ApusWebClient",
                 "ApusCImages", httpTypes,
             ]),
-        tests("PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers"]),
+        tests("PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers", "ApusSealing"]),
     ]
 )
 

@@ -1,3 +1,27 @@
+#include <openssl/err.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
+#include <openssl/pem.h>
 #include <openssl/sha.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
+
+// These are macros of OpenSSL, which Swift does not see. Each returns 1 if it has worked.
+
+// Sets what all contexts have in common, whatever the system's openssl.cnf says.
+static inline int apus_tls_prepare(SSL_CTX *context, int lowest_version, const char *groups) {
+    SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_NO_COMPRESSION);
+    SSL_CTX_clear_options(context, SSL_OP_ALLOW_NO_DHE_KEX);
+    SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
+    return SSL_CTX_set_num_tickets(context, 0) && SSL_CTX_set_min_proto_version(context, lowest_version) &&
+           SSL_CTX_set_max_proto_version(context, 0) && SSL_CTX_set1_groups_list(context, groups);
+}
+
+static inline int apus_tls_add_to_chain(SSL_CTX *context, X509 *certificate) {
+    return (int)SSL_CTX_add1_chain_cert(context, certificate);
+}
+
+static inline int apus_tls_set_server_name(SSL *ssl, const char *name) {
+    return (int)SSL_set_tlsext_host_name(ssl, name);
+}

@@ -23,7 +23,7 @@ struct TestNode {
         var settings = PeerLinks.Settings(
             address: Address(host: "127.0.0.1", port: 0), clusterName: "test", node: id, cluster: nil, seed: generation)
         adjust(&settings)
-        let transport = PeerLinks(settings, on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop)
+        let transport = PeerLinks(settings, on: TestNetwork.current.make(on: loop), scheduler: loop)
         let address = try await transport.start(delegate: recorder)
         return TestNode(id: id, address: address, loop: loop, transport: transport, recorder: recorder)
     }

@@ -1,0 +1,81 @@
+import ApusEventLoop
+import Dispatch
+import Glibc
+
+/// Files that belong together, and that a running node reads again: every 10 s, and at SIGHUP.
+///
+/// A change is found by the content, since orchestrators exchange links and keep the times of files.
+struct WatchedFiles: Sendable {
+    /// What is in each of the files, in their order.
+    typealias Contents = [[UInt8]]
+
+    struct Unreadable: Error, Equatable, CustomStringConvertible {
+        let description: String
+    }
+
+    static let mostBytes = 64 << 10
+
+    let paths: [String]
+    var interval = Duration.seconds(10)
+
+    /// Reads them now, on the caller's thread: for the start.
+    func read() throws(Unreadable) -> Contents {
+        var contents = Contents()
+        for path in paths {
+            guard Self.kind(of: path) != S_IFDIR else { throw Unreadable(description: "`\(path)` is a folder") }
+            let bytes: [UInt8]?
+            do {
+                bytes = try DurableFile.read(path, upTo: Self.mostBytes)
+            } catch {
+                throw Unreadable(description: "\(error)")
+            }
+            guard let bytes else { throw Unreadable(description: "there is no file `\(path)`") }
+            contents.append(bytes)
+        }
+        return contents
+    }
+
+    /// Offers what is in the files whenever that is not what was taken last, until the task is cancelled.
+    ///
+    /// From here on SIGHUP does not end the process. A pipe can be read only once, so it is not watched.
+    /// - Parameters:
+    ///   - known: what has been taken at the start.
+    ///   - take: says whether it has taken them. If not, the next look is offered in any case: a certificate gets valid by waiting.
+    func watch(after known: Contents, _ take: (Result<Contents, Unreadable>) async -> Bool) async {
+        signal(SIGHUP, SIG_IGN)
+        guard !paths.contains(where: { Self.kind(of: $0) == S_IFIFO }) else { return }
+        var taken: Contents? = known
+        for await look in looks() {
+            if let taken, look == .success(taken) { continue }
+            let isTaken = await take(look)
+            taken = if isTaken, case .success(let contents) = look { contents } else { nil }
+        }
+    }
+
+    /// A disk that hangs holds up a thread of its own, and neither the loop nor the pool.
+    private func looks() -> AsyncStream<Result<Contents, Unreadable>> {
+        AsyncStream(bufferingPolicy: .bufferingNewest(1)) { continuation in
+            let queue = DispatchQueue(label: "apus.files")
+            let step = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
+            let timer = DispatchSource.makeTimerSource(queue: queue)
+            // The first look is now: a SIGHUP may have come since the start.
+            timer.schedule(deadline: .now(), repeating: step)
+            // `nonisolated(unsafe)`: sources may be cancelled from any thread.
+            nonisolated(unsafe) let sources: [any DispatchSourceProtocol] = [
+                timer, DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue),
+            ]
+            for source in sources {
+                source.setEventHandler { continuation.yield(Result { () throws(Unreadable) in try read() }) }
+                source.resume()
+            }
+            continuation.onTermination = { _ in
+                for source in sources { source.cancel() }
+            }
+        }
+    }
+
+    private static func kind(of path: String) -> mode_t? {
+        var status = stat()
+        return stat(path, &status) == 0 ? status.st_mode & S_IFMT : nil
+    }
+}

@@ -1,0 +1,163 @@
+import ApusCCrypto
+
+/// One side of one TLS connection, without any I/O: bytes are lent to it, and what it has to send is taken from it.
+///
+/// OpenSSL reads and writes by a `BIO_METHOD` of ours. Its memory BIOs would copy once more, and keep their room.
+final class TLSSession {
+    /// The most that one record carries.
+    static let recordBytes = 16 << 10
+    /// AES-GCM allows 2^24.5 records for a key (RFC 8446, 5.5), and OpenSSL does not count them.
+    static let recordsForKey = 1 << 22
+    /// OpenSSL takes any number of key updates, at 80 us each. So only this many may come without `bytesBetweenUpdates` of data.
+    static let updatesInARow = 16
+    static let bytesBetweenUpdates = 64 << 10
+
+    /// Why reading has stopped.
+    enum Stop {
+        case needsInput
+        case isFull
+        /// The other side has said that it sends no more.
+        case ended
+        case failed(TLSFailure)
+    }
+
+    let ssl: OpaquePointer
+    /// What callbacks of the handshake need.
+    var sharedKey: SharedKeyHandshake?
+    private let recordsForKey: Int
+    private var input = UnsafeRawBufferPointer(start: nil, count: 0)
+    private var output: [UInt8] = []
+    private var sentRecords = 0
+    private var receivedUpdates = 0
+    private var bytesSinceUpdates = 0
+
+    init(_ context: TLSContext, isDialler: Bool, recordsForKey: Int = TLSSession.recordsForKey) throws(TLSFailure) {
+        guard let ssl = SSL_new(context.pointer) else { throw .noted() }
+        self.ssl = ssl
+        self.recordsForKey = recordsForKey
+        guard let bio = BIO_new(Self.method) else { throw .noted() }
+        let this = Unmanaged.passUnretained(self).toOpaque()
+        BIO_set_data(bio, this)
+        SSL_set_bio(ssl, bio, bio)
+        try TLSFailure.check(SSL_set_ex_data(ssl, 0, this))
+        SSL_set_msg_callback(ssl) { isSent, _, kind, message, count, ssl, _ in
+            guard isSent == 0, kind == SSL3_RT_HANDSHAKE, count > 0,
+                message?.load(as: UInt8.self) == UInt8(SSL3_MT_KEY_UPDATE)
+            else { return }
+            TLSSession.of(ssl)?.receivedUpdates += 1
+        }
+        if isDialler { SSL_set_connect_state(ssl) } else { SSL_set_accept_state(ssl) }
+    }
+
+    deinit { SSL_free(ssl) }
+
+    static func of(_ ssl: OpaquePointer?) -> TLSSession? { at(SSL_get_ex_data(ssl, 0)) }
+
+    private static func at(_ pointer: UnsafeMutableRawPointer?) -> TLSSession? {
+        pointer.map { Unmanaged<TLSSession>.fromOpaque($0).takeUnretainedValue() }
+    }
+
+    /// What has to be sent, once.
+    func takeOutput() -> [UInt8] { exchange(&output, with: []) }
+
+    /// Goes on with the handshake, and leaves in `bytes` what comes behind it.
+    /// - Returns: whether it is complete.
+    func greet(_ bytes: inout UnsafeRawBufferPointer) throws(TLSFailure) -> Bool {
+        lend(bytes)
+        defer { bytes = takeBack() }
+        let result = SSL_do_handshake(ssl)
+        if result == 1 { return true }
+        if SSL_get_error(ssl, result) == SSL_ERROR_WANT_READ { return false }
+        let verdict = SSL_get_verify_result(ssl)
+        guard verdict != Int(X509_V_OK) else { throw .noted() }
+        ERR_clear_error()
+        throw TLSFailure("its certificate is refused: " + String(cString: X509_verify_cert_error_string(verdict)))
+    }
+
+    /// Decrypts whole records only, so that nothing readable stays inside of OpenSSL.
+    func read(
+        _ bytes: inout UnsafeRawBufferPointer, into plain: UnsafeMutableRawBufferPointer
+    ) -> (count: Int, stop: Stop) {
+        lend(bytes)
+        defer { bytes = takeBack() }
+        var count = 0
+        while plain.count - count >= Self.recordBytes {
+            guard !input.isEmpty else { return (count, .needsInput) }
+            let result = SSL_read(ssl, plain.baseAddress?.advanced(by: count), Int32(Self.recordBytes))
+            guard receivedUpdates <= Self.updatesInARow else {
+                ERR_clear_error()
+                return (count, .failed(TLSFailure("more than \(Self.updatesInARow) key updates in a row")))
+            }
+            guard result > 0 else {
+                switch SSL_get_error(ssl, result) {
+                case SSL_ERROR_WANT_READ: return (count, .needsInput)
+                case SSL_ERROR_ZERO_RETURN: return (count, .ended)
+                default: return (count, .failed(.noted()))
+                }
+            }
+            count += Int(result)
+            bytesSinceUpdates += Int(result)
+            if bytesSinceUpdates >= Self.bytesBetweenUpdates { (receivedUpdates, bytesSinceUpdates) = (0, 0) }
+        }
+        return (count, .isFull)
+    }
+
+    /// - Parameter plain: not empty.
+    func write(_ plain: UnsafeRawBufferPointer) throws(TLSFailure) {
+        if sentRecords >= recordsForKey, SSL_version(ssl) == TLS1_3_VERSION {
+            sentRecords = 0
+            try TLSFailure.check(SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED))
+        }
+        let records = (plain.count + Self.recordBytes - 1) / Self.recordBytes
+        sentRecords += records
+        // A record has 29 bytes more than its content at most.
+        if output.isEmpty { output.reserveCapacity(plain.count + 32 * records) }
+        var written = 0
+        try TLSFailure.check(SSL_write_ex(ssl, plain.baseAddress, plain.count, &written))
+    }
+
+    /// Says that we send no more. The other side may go on.
+    func finish() {
+        // It fails only for a connection that has failed, which has been told.
+        if SSL_shutdown(ssl) < 0 { ERR_clear_error() }
+    }
+
+    private func lend(_ bytes: UnsafeRawBufferPointer) {
+        // `SSL_get_error` takes any note on this thread for a failure, also one that a forged datagram has left.
+        ERR_clear_error()
+        input = bytes
+    }
+
+    private func takeBack() -> UnsafeRawBufferPointer {
+        exchange(&input, with: UnsafeRawBufferPointer(start: nil, count: 0))
+    }
+
+    /// `nonisolated(unsafe)`: it is never changed once it is made.
+    nonisolated(unsafe) private static let method: OpaquePointer? = {
+        guard let method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "apus") else { return nil }
+        BIO_meth_set_read(method) { bio, target, room in
+            BIO_clear_flags(bio, BIO_FLAGS_READ | BIO_FLAGS_SHOULD_RETRY)
+            // One `SSL_read` goes through all key updates that it finds.
+            guard let session = TLSSession.at(BIO_get_data(bio)), session.receivedUpdates <= TLSSession.updatesInARow
+            else { return -1 }
+            let count = min(Int(room), session.input.count)
+            guard count > 0, let target, let source = session.input.baseAddress else {
+                BIO_set_flags(bio, BIO_FLAGS_READ | BIO_FLAGS_SHOULD_RETRY)
+                return -1
+            }
+            UnsafeMutableRawPointer(target).copyMemory(from: source, byteCount: count)
+            session.input = UnsafeRawBufferPointer(rebasing: session.input[count...])
+            return Int32(count)
+        }
+        BIO_meth_set_write(method) { bio, source, count in
+            TLSSession.at(BIO_get_data(bio))?.output += UnsafeRawBufferPointer(start: source, count: Int(count))
+            return count
+        }
+        BIO_meth_set_ctrl(method) { _, command, _, _ in command == BIO_CTRL_FLUSH ? 1 : 0 }
+        BIO_meth_set_create(method) { bio in
+            BIO_set_init(bio, 1)
+            return 1
+        }
+        return method
+    }()
+}
