@@ -147,7 +147,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
                 "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusCDashboard",
+                "ApusAPIModel", "ApusCDashboard", "ApusSealing",
                 httpTypes,
                 logging,
             ]),
@@ -170,6 +170,7 @@ let package = Package(
                 "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusJournal", "ApusService", "ApusAPIModel",
                 "ApusRegistry", "ApusTaskExecution", "ApusNodeCore",
                 "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusTaskHandlers", "ApusTraces", "ApusCChild",
+                "ApusSealing",
                 httpTypes, arguments, logging,
             ]),
         .executableTarget(
@@ -178,7 +179,7 @@ let package = Package(
             "CommandTests",
             [
                 "ApusPrimitives", "ApusEventLoop", "ApusWebServer", "ApusAPIModel", "ApusRegistry", "ApusService",
-                "ApusCommand",
+                "ApusCommand", "ApusSealing",
                 httpTypes,
                 arguments, logging,
             ], exclude: ["Released"]),

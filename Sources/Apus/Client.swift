@@ -4,8 +4,10 @@ public import Foundation
 public struct Client: Sendable {
     let cluster: any Cluster
 
-    /// - Parameter nodes: as `http://127.0.0.1:8000`; none: those of the environment's `APUS_URL`.
-    public init(_ nodes: String...) { self.init(cluster: Nodes(nodes)) }
+    /// - Parameters:
+    ///   - nodes: as `http://127.0.0.1:8000`; none: those of the environment's `APUS_URL`.
+    ///   - token: for a cluster that wants one; nil: that of the environment's `APUS_TOKEN`, if there is one.
+    public init(_ nodes: String..., token: String? = nil) { self.init(cluster: Nodes(nodes, token: token)) }
 
     package init(cluster: any Cluster) { self.cluster = cluster }
 

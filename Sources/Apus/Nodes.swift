@@ -8,11 +8,18 @@ import FoundationNetworking
 /// Asks whichever node answers, and the next one when one does not.
 final class Nodes: Cluster {
     private let addresses: Result<[URL], Refused>
+    /// Empty: there is none.
+    private let token: String
     private let current: Mutex<Int>
     private let session: URLSession
 
-    /// - Parameter nodes: as `http://127.0.0.1:8000`; none: those of `APUS_URL`, separated by commas.
-    init(_ nodes: [String]) {
+    /// - Parameters:
+    ///   - nodes: as `http://127.0.0.1:8000`; none: those of `APUS_URL`, separated by commas.
+    ///   - token: nil: that of `APUS_TOKEN`.
+    init(_ nodes: [String], token: String? = nil) {
+        // Files of secrets mostly end with a line end.
+        self.token = (token ?? ProcessInfo.processInfo.environment["APUS_TOKEN"] ?? "")
+            .trimmingCharacters(in: .whitespacesAndNewlines)
         let named =
             nodes.isEmpty ? (ProcessInfo.processInfo.environment["APUS_URL"] ?? "") : nodes.joined(separator: ",")
         addresses = Result { () throws(Refused) in try Self.addresses(in: named) }
@@ -53,6 +60,13 @@ final class Nodes: Cluster {
         request.httpMethod = method
         request.httpBody = body
         if body != nil { request.setValue("application/json", forHTTPHeaderField: "Content-Type") }
+        if !token.isEmpty {
+            guard token.hasPrefix("apus_"), token.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
+                throw Refused(
+                    status: 0, detail: "the token (APUS_TOKEN) is none: expected one word that begins with apus_")
+            }
+            request.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
+        }
         for (name, value) in headers.merging(Trace.headers, uniquingKeysWith: { own, _ in own }) {
             request.setValue(value, forHTTPHeaderField: name)
         }

@@ -27,15 +27,16 @@ public struct Worker: Sendable {
 
     /// - Parameters:
     ///   - nodes: as `http://127.0.0.1:8000`; none: those of the environment's `APUS_URL`.
+    ///   - token: for a cluster that wants one; nil: that of the environment's `APUS_TOKEN`, if there is one.
     ///   - slots: how many tasks at a time.
     ///   - queues: none: all.
     public init(
-        _ nodes: String..., handlers: Handlers, slots: Int = 4, queues: [String] = [],
+        _ nodes: String..., token: String? = nil, handlers: Handlers, slots: Int = 4, queues: [String] = [],
         logger: Logger = Logger(label: "apus.worker")
     ) {
         precondition(slots > 0, "a worker needs a slot")
         precondition(!handlers.taskTypes.isEmpty, "a worker needs a handler")
-        self.nodes = Nodes(nodes)
+        self.nodes = Nodes(nodes, token: token)
         self.handlers = handlers
         self.slots = slots
         self.queues = queues

@@ -53,7 +53,9 @@ public final class Node: Sendable {
         client = Client(cluster: direct)
         server = APIServer(
             service: core.service, address: configuration.http, on: core.clients, scheduler: core.scheduler,
-            sites: sites, logger: logger)
+            sites: sites,
+            gate: TokenGate(core.service, addresses: [configuration.http, configuration.peer, configuration.gossip]),
+            logger: logger)
         self.logger = logger
     }
 

@@ -45,6 +45,9 @@ static const unsigned char kit_js[] = {
 static const unsigned char list_js[] = {
 #embed "page/list.js"
 };
+static const unsigned char login_js[] = {
+#embed "page/login.js"
+};
 static const unsigned char nodes_js[] = {
 #embed "page/nodes.js"
 };
@@ -111,6 +114,7 @@ static const struct dashboard_file files[] = {
     {"index.html", index_html, sizeof index_html},
     {"kit.js", kit_js, sizeof kit_js},
     {"list.js", list_js, sizeof list_js},
+    {"login.js", login_js, sizeof login_js},
     {"nodes.js", nodes_js, sizeof nodes_js},
     {"now.js", now_js, sizeof now_js},
     {"pages.css", pages_css, sizeof pages_css},

@@ -3,6 +3,7 @@ import ApusJournal
 import ApusPeers
 import ApusPrimitives
 import ApusRegistry
+import ApusService
 import ApusViews
 import Logging
 import Synchronization
@@ -35,6 +36,9 @@ final class NodeContext: Sendable {
     let ignored: IgnoredErrors
     let missingLinks = MissingLinks()
     let attendance = Attendance()
+    let tokenless = TokenlessHosts()
+    /// Open while this node has a permit, also when it drains.
+    let permit = PermitWindow()
     let typeSearch = TypeSearch()
     let began: Instant
     let distances = Distances()
@@ -61,6 +65,7 @@ final class NodeContext: Sendable {
         var typesOfOthers: Set<String> = []  // Bound: `taskTypes`.
         var typesOfWorkers: Set<String> = []  // Bound: `Limits.workerTypes`.
         var view: View?
+        var tokenRules: TokenRules?
         var settings: ClusterSettings?
         var seeds: [Seed]
 
@@ -118,8 +123,20 @@ final class NodeContext: Sendable {
     /// The view that is installed, or that the disk had when this process began.
     var view: View? {
         get { shared.withLock { $0.view } }
-        set { shared.withLock { $0.view = newValue } }
+        set {
+            shared.withLock { shared in
+                shared.view = newValue
+                guard let settings = newValue?.settings else { return }
+                let rules = shared.tokenRules
+                if rules?.isRequired != settings.requiresTokens || rules?.tokens != settings.tokens {
+                    shared.tokenRules = TokenRules(settings)
+                }
+            }
+        }
     }
+
+    /// They change with `view`, and so before anybody is told that a view is installed.
+    var tokenRules: TokenRules? { shared.withLock { $0.tokenRules } }
 
     /// Of the view that this process has installed; nil: there is none.
     var settings: ClusterSettings? {

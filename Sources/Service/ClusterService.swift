@@ -55,6 +55,16 @@ public protocol ClusterService: Sendable {
     /// before it does.
     func change(_ operation: SettingsOperation) async -> SettingsOutcome
 
+    /// Of the newest view that this node has, also from before it started; nil: it has none. It is asked for each request.
+    var tokenRules: TokenRules? { get }
+    /// Whether this node has a permit, so that no change of the settings was answered that it does not know.
+    var knowsNewestSettings: Bool { get }
+    /// Nil: all members can read a view that tells of tokens.
+    func hindranceToTokens() async -> Hindrance?
+    /// Remembers for an hour that this host has asked without a token.
+    func noteTokenless(_ host: String)
+    func tokenless() async -> TokenlessReport
+
     /// Makes a schedule, or changes it.
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome
     /// All of them, ascending by name, or the one of this name, with what their homes know.

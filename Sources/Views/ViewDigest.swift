@@ -86,6 +86,10 @@ private struct StableHash {
         // Without any it is the digest of versions that do not know them.
         if !settings.types.isEmpty { mix(settings.types) { $0.mix($1) } }
         if !settings.apps.isEmpty { mix(settings.apps) { $0.mix($1) } }
+        if settings.tellsOfTokens {
+            mix(settings.requiresTokens ? 1 : 0)
+            mix(settings.tokens) { $0.mix($1) }
+        }
         mix(settings.applied) { hash, change in
             hash.mix(change.id)
             hash.mix(UInt64(change.refusal?.rawValue ?? 0))
@@ -135,6 +139,17 @@ private struct StableHash {
             hash.mix(schedule.name)
             hash.mix(schedule.version)
         }
+    }
+
+    private mutating func mix(_ token: TokenSettings) {
+        mix(token.name)
+        mix(token.digest)
+        mix(UInt64(token.scopes.rawValue))
+        mix(token.queues) { $0.mix($1) }
+        mix(token.types) { $0.mix($1) }
+        mix(token.rate.map(UInt64.init))
+        mix(UInt64(bitPattern: token.createdAt.milliseconds))
+        mix(token.expiresAt.map { UInt64(bitPattern: $0.milliseconds) })
     }
 
     private mutating func mix(_ schedule: ScheduleSettings) {

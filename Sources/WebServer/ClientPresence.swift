@@ -21,8 +21,18 @@ public final class ClientPresence: Sendable {
     /// Nil: there is room for anything.
     private let askForRoom: (@Sendable (Int, @escaping AnswerRoom.Grant) -> Void)?
 
-    public init() { askForRoom = nil }
-    init(askForRoom: @escaping @Sendable (Int, @escaping AnswerRoom.Grant) -> Void) { self.askForRoom = askForRoom }
+    /// Where the connection comes from; nil: the system does not tell.
+    public let host: String?
+
+    public init(host: String? = nil) {
+        self.host = host
+        askForRoom = nil
+    }
+
+    init(host: String?, askForRoom: @escaping @Sendable (Int, @escaping AnswerRoom.Grant) -> Void) {
+        self.host = host
+        self.askForRoom = askForRoom
+    }
 
     /// To be asked before a large answer is made. Waits while clients have too much that they do not read.
     ///
@@ -58,6 +68,9 @@ public final class ClientPresence: Sendable {
     }
 
     var beginning: Beginning? { state.withLock { $0.beginning } }
+
+    /// Ends the waiting as if the client had left. It still gets its answer.
+    public func dismiss() { left() }
 
     func left() {
         let action = state.withLock { state in

@@ -56,7 +56,8 @@ public final class HTTPServer: @unchecked Sendable {
                 continuation.resume(
                     returning: Result { () throws(SystemError) -> Address in
                         let listener = try network.listen(
-                            at: address, onAccept: { [self] stream, _ in accept(stream) }, onFailure: onFailure)
+                            at: address, onAccept: { [self] stream, peer in accept(stream, from: peer?.host) },
+                            onFailure: onFailure)
                         self.listener = listener
                         return listener.localAddress
                     })
@@ -86,8 +87,8 @@ public final class HTTPServer: @unchecked Sendable {
 
     // MARK: Connections
 
-    private func accept(_ stream: any ByteStream) {
-        let connection = ServerConnection(stream, server: self)
+    private func accept(_ stream: any ByteStream, from host: String?) {
+        let connection = ServerConnection(stream, from: host, server: self)
         connections[ObjectIdentifier(connection)] = connection
         count += 1
         if count <= settings.connections { connection.start() } else { connection.refuse() }

@@ -36,6 +36,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     private let server: HTTPServer
     private let stream: any ByteStream
+    private let host: String?
     private var state = State.head
     private var clock: ConnectionClock
     private var timer: (any ScheduledAction)?
@@ -53,7 +54,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     /// How much of the answer the client had left when it last took something, and when that was seen.
     private var progress: (left: Int, since: Instant)?
 
-    init(_ stream: any ByteStream, server: HTTPServer) {
+    init(_ stream: any ByteStream, from host: String?, server: HTTPServer) {
+        self.host = host
         self.server = server
         self.stream = stream
         clock = ConnectionClock(server.settings, at: server.scheduler.now)
@@ -183,7 +185,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         server.release(reserved)
         clock.enter(.answering, at: now)
         quietTimes = 0
-        let client = ClientPresence { [self, server] bytes, grant in
+        let client = ClientPresence(host: host) { [self, server] bytes, grant in
             server.scheduler.execute { server.askForRoom(bytes, for: self, grant) }
         }
         state = .answering(head, client)

@@ -47,6 +47,9 @@ final class FakeService: ClusterService {
         var scheduleOutcome: ScheduleOutcome?
         var schedules: [String: ScheduleReport] = [:]
         var settingsOutcome: SettingsOutcome?
+        var knowsNewestSettings = true
+        var hindrance: Hindrance?
+        var tokenless: Set<String> = []
         var appOutcome: AppOutcome?
         var signsCallbacks = true
         var workers = Samples.workers
@@ -277,6 +280,11 @@ final class FakeService: ClusterService {
             }
         }
     }
+    var tokenRules: TokenRules? { update { $0.settings.map { TokenRules($0) } } }
+    var knowsNewestSettings: Bool { update { $0.knowsNewestSettings } }
+    func hindranceToTokens() async -> Hindrance? { update { $0.hindrance } }
+    func noteTokenless(_ host: String) { update { _ = $0.tokenless.insert(host) } }
+    func tokenless() async -> TokenlessReport { update { TokenlessReport(hosts: $0.tokenless.sorted(), missing: []) } }
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
         update { state in
             if let outcome = state.scheduleOutcome { return outcome }

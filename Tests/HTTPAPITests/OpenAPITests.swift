@@ -95,6 +95,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
                 .replacing("{schedule}", with: "nightly").replacing("{lease}", with: Samples.lease.description)
                 .replacing("{type}", with: "resize").replacing("{node}", with: "node-2")
                 .replacing("{file}", with: "app.js").replacing("{app}", with: "shop")
+                .replacing("{name}", with: name == "post" ? "mailer" : "operator")
             let method = try #require(HTTPRequest.Method(rawValue: name.uppercased()))
             // A purged task is answered without the task.
             let isPurge = path.hasSuffix("purge")
@@ -102,6 +103,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
                 state.wishes[Samples.id] = .success(.done(isPurge ? nil : Samples.task))
                 state.settings?.subscriptions = [Self.subscription].compactMap(\.self)
                 state.settings?.apps = [Self.app]
+                state.settings?.tokens = [Self.token]
                 // Nobody scales by half of the figures.
                 state.workers = Samples.workers.filter(\.isReachable)
             }
@@ -132,6 +134,9 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         Subscription(name: "audit", pattern: $0, task: Array(#"{"task_type":"echo"}"#.utf8))
     }
 
+    private static let token = TokenSettings(
+        name: "operator", digest: Array(repeating: 1, count: 32), scopes: .admin, createdAt: Samples.time)
+
     private static let app = AppSettings(
         name: "shop", types: [.init(name: "resize", defaults: Array(#"{"timeout":7}"#.utf8))],
         queues: [.init(name: "images", fields: [.concurrency(4)])], schedules: [.init(name: "nightly", version: 2)])
@@ -158,6 +163,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         case "LeaseProgress": return #"{"progress":0.5,"checkpoint":{"row":7}}"#
         case "TaskTypeChange":
             return #"{"endpoint":"https://e.org/t","breaker":{"failures":3},"concurrency_per_node":2}"#
+        case "TokenDraft": return #"{"scopes":["submit"],"queues":["mail.*"],"rate":5,"expires_in":60}"#
         case "LogLevel": return #"{"level":"debug","for":60}"#
         case "LetterFilter": return #"{"queue":"mail","age":60}"#
         default: return #"{"type":"a"}"#

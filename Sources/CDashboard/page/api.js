@@ -10,6 +10,26 @@ export const server = {base: home, name: null, members: [], left: new AbortContr
 const local = /localhost|\/127|::1/;
 export const near = http => location.protocol === "http:" && (local.test(home) || !local.test(http));
 
+// Keeps a token for this tab, or forgets it, and begins anew. No cookie: all ports of a host would share it.
+export function enter(token) {
+  sessionStorage.setItem("token", token);
+  location.reload();
+}
+
+// A link has its token behind the #, which no server sees. It leaves the address bar and the history at once.
+function takeLink() {
+  const [, token] = location.hash.match(/^#token=([\w.-]+)$/) ?? [];
+  if (token) history.replaceState(null, "", "#now");
+  return token;
+}
+
+// `refused` is told why a node wants another token; once `locked`, nothing is asked any more.
+export const pass = {token: takeLink() ?? sessionStorage.getItem("token"), name: null, locked: false, refused() {}};
+sessionStorage.setItem("token", pass.token ?? "");
+addEventListener("hashchange", () => { const token = takeLink(); if (token) enter(token); });
+
+export const bearer = (token = pass.token) => token ? {Authorization: `Bearer ${token}`} : {};
+
 export class Problem extends Error {
   constructor(problem) {
     super(`${problem.title}: ${problem.detail}`);
@@ -17,28 +37,30 @@ export class Problem extends Error {
   }
 }
 
-async function ask(base, method, path, query, body, signals) {
+async function ask(base, method, path, query, body, signals, token) {
+  if (pass.locked && !token) throw new Problem({title: "Not signed in", detail: "This cluster wants a token."});
   const given = [...query instanceof URLSearchParams ? query : Object.entries(query ?? {})].filter(([, value]) => value || value === 0);
   const search = String(new URLSearchParams(given)).replaceAll("+", "%20");
   const response = await fetch((near(base) ? base : home) + address(path) + (search && `?${search}`), {
-    method, signal: AbortSignal.any(signals),
-    ...(body ?? null) !== null && {body: JSON.stringify(body), headers: {"Content-Type": "application/json"}},
+    method, signal: AbortSignal.any(signals), headers: bearer(token),
+    ...(body ?? null) !== null && {body: JSON.stringify(body), headers: {"Content-Type": "application/json", ...bearer()}},
   });
   const answer = response.headers.get("Content-Type")?.includes("json") ? await response.json() : await response.text();
   if (response.ok) return answer;
+  if (answer.type === "/docs#unauthorized") pass.refused(answer.detail);
   throw new Problem(answer.title ? answer : {title: `Error ${response.status}`, detail: String(answer).slice(0, 200)});
 }
 
 export const address = path => Array.isArray(path) ? `/api/${path.map(encodeURIComponent).join("/")}` : path;
 
-export async function get(path, query) {
+export async function get(path, query, token) {
   const tried = new Set();
   for (;;) {
     const base = [server.base, ...server.members.filter(m => m.ready).map(m => m.http)].find(base => !tried.has(base));
     if (base === undefined) throw new Problem({title: "No answer", detail: "No node can be reached from this browser."});
     tried.add(base);
     try {
-      return await ask(base, "GET", path, query, null, [AbortSignal.timeout(5000), server.left.signal]);
+      return await ask(base, "GET", path, query, null, [AbortSignal.timeout(5000), server.left.signal], token);
     } catch (error) {
       if (error instanceof Problem) throw error;
     }

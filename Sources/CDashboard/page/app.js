@@ -1,8 +1,9 @@
 // The frame of all pages: router, navigation, keys and settings.
 
-import {all, dialog, field, h, life, link, live, nodes as alive, number, on, pause, renewTimes, say, server, show, sum, svg} from "./kit.js";
+import {all, dialog, field, h, life, link, live, nodes as alive, number, on, pass, pause, renewTimes, say, server, show, sum, svg} from "./kit.js";
 import {start} from "./stream.js";
 import {header} from "./header.js";
+import {login} from "./login.js";
 import {submit} from "./submit.js";
 import now from "./now.js";
 import tasks from "./tasks.js";
@@ -61,7 +62,7 @@ function navigation() {
 }
 
 function press(event) {
-  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
+  if (pass.locked || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   if (event.target.closest("input, select, textarea")) return event.key === "Escape" && event.target.blur();
   // Single letters can be switched off, since speech input may type them by mistake.
   if (event.key.length === 1 && localStorage.getItem("letters") === "no") return;
@@ -112,5 +113,6 @@ addEventListener("keydown", press);
 on("sample", navigation);
 on("age", () => document.body.classList.toggle("old", live.heard > 0 && performance.now() - live.heard > 5000));
 setInterval(() => { if (!live.paused) renewTimes(); }, 1000);
+login();
 start();
 route();

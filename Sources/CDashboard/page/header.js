@@ -1,6 +1,6 @@
 // The sentence on top of every page: how the cluster is, in words for people who know nothing of it.
 
-import {button, clock, dialog, h, home, hour, live, notice, now, number, on, pause, plural, renewTimes, say, seconds, server, shape, show,
+import {button, clock, dialog, enter, h, home, hour, live, notice, now, number, on, pass, pause, plural, renewTimes, say, seconds, server, shape, show,
   sum} from "./kit.js";
 
 const help = h("a", {href: "#nodes?missing"}, "What to do");
@@ -38,6 +38,7 @@ export function header(bar) {
       warnings.length > 0 && button(plural(warnings.length, "warning"), () => { dialog({title: "Warnings", body: warnings.map(w => notice(w))}); }, "small"),
       server.base !== home && h("a.button.small", {href: `${server.base}/${location.hash}`}, `Open at ${server.name}`),
       h("span.second.source", paused ? `Paused at ${last()}` : server.name && `${from}listening to ${server.name}, ${age().toFixed(1)} s ago`),
+      pass.name && button(`Sign out ${pass.name}`, () => enter(""), "quiet small"),
       button(clock.utc ? "UTC" : "Local time", zone, "quiet small"), button(paused ? "Go on" : "Pause", () => pause(!live.paused), "small"));
   }
   on("age", draw);

@@ -1,6 +1,6 @@
 // The connection to one node, and the way to another when that one is gone.
 
-import {server, get, home, near} from "./api.js";
+import {bearer, server, get, home, near, pass} from "./api.js";
 import {live, receive, emit, remember} from "./state.js";
 
 const NEXT = 150, SILENCE = 2500, HIDDEN = 30000, FIRST_PAUSE = 250, LONGEST_PAUSE = 4000;
@@ -13,13 +13,31 @@ let known = new Set(); // the first members: the page's policy allows no others
 let origin = null; // the name of the page's own node
 let last = null, interval = 0, blocked = 0, timer = 0, pause = FIRST_PAUSE, watched = 0, awake = 0, back = 0, patience = 2000, hidden = 0;
 
+// An event stream with a token: `EventSource` sends no header.
+function reader(address) {
+  const end = new AbortController(), link = {close: () => end.abort()};
+  (async () => {
+    const response = await fetch(address, {headers: bearer(), signal: end.signal});
+    if (!response.ok) return;
+    const texts = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let rest = "", piece; !(piece = await texts.read()).done;) {
+      const lines = (rest + piece.value).split("\n");
+      rest = lines.pop();
+      for (const line of lines) if (line.startsWith("data:")) link.onmessage({data: line.slice(5)});
+    }
+  })().catch(() => {}).then(() => end.signal.aborted || link.onclose());
+  return link;
+}
+
 // Tries the node at `base`. The first one to say hello is listened to.
 function attempt(base) {
+  if (pass.locked) return;
   const address = new URL(`${base}/api/events`), streams = blocked > 1;
   if (last) address.searchParams.set("after", last);
   // Browsers allow six event streams to a host, and many WebSockets, which a proxy may refuse.
   if (!streams) address.protocol = address.protocol.replace("http", "ws");
-  const link = streams ? new EventSource(address) : new WebSocket(address);
+  // A WebSocket takes no header either, but a list of protocols.
+  const link = streams ? pass.token ? reader(address) : new EventSource(address) : new WebSocket(address, pass.token ? ["apus", `apus.token.${pass.token}`] : []);
   const take = ({data}) => {
     const event = JSON.parse(data);
     if (event.type === "hello" && tries.includes(link)) choose(link, base, event);
@@ -29,7 +47,7 @@ function attempt(base) {
     if (event.type === "bye") seek(event.try);
     else if (places) stop();
   };
-  if (streams) for (const type of types) link.addEventListener(type, take);
+  if (link instanceof EventSource) for (const type of types) link.addEventListener(type, take);
   else link.onmessage = take;
   link.onclose = link.onerror = () => ended(link, base);
   tries.push(link);
@@ -63,8 +81,11 @@ async function ended(link, base) {
     seek();
   } else if (early) {
     if (places?.length) next();
+    // Neither kind of stream tells why it was refused.
+    const answer = await fetch(`${base}/health`, {headers: bearer()}).catch(() => {});
+    if (answer?.status === 401) return get("/api/whoami").catch(() => {});
     // Twice no WebSocket, though the node answers: event streams then.
-    if (blocked < 2 && await fetch(`${base}/health`).then(() => ++blocked === 2, () => false)) next();
+    if (answer && blocked < 2 && ++blocked === 2) next();
   }
 }
 

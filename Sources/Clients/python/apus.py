@@ -1447,17 +1447,19 @@ class _Address(typing.NamedTuple):
     #: Below which the proxy has the node.
     path: str
     is_secure: bool
-    #: What the proxy wants to know.
+    #: Who asks: the login of a proxy, which then has to add a token itself, or else the token.
     headers: dict[str, str]
 
     @classmethod
-    def of(cls, url: str) -> _Address:
+    def of(cls, url: str, token: str = "") -> _Address:
         parts = urllib.parse.urlsplit(url if "//" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError(f"{url!r} is no address of a node: expected one such as http://127.0.0.1:8000")
         is_secure = parts.scheme == "https"
         login = f"{urllib.parse.unquote(parts.username or '')}:{urllib.parse.unquote(parts.password or '')}"
         headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if parts.username else {}
+        if token:
+            headers.setdefault("Authorization", f"Bearer {token}")
         return cls(parts.hostname, parts.port or (443 if is_secure else 80), parts.path.rstrip("/"), is_secure, headers)
 
     @property
@@ -1514,11 +1516,15 @@ class _Connection(http.client.HTTPConnection):
 class _Addresses(_Owned):
     """Of nodes, of which one is asked at a time: the next one when it fails."""
 
-    def __init__(self, urls: collections.abc.Sequence[str]) -> None:
+    def __init__(self, urls: collections.abc.Sequence[str], token: str | None = None) -> None:
         urls = urls or [url for url in re.split(r"[,\s]+", os.environ.get("APUS_URL", "")) if url]
         if not urls:
             raise ValueError("name at least one node, such as http://127.0.0.1:8000, here or in the environment variable APUS_URL")
-        self.addresses = [_Address.of(url) for url in urls]
+        # Files of secrets mostly end with a line end.
+        token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
+        if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
+            raise ValueError("the token (APUS_TOKEN) is none: expected one word that begins with apus_, as `apus token add` prints it")
+        self.addresses = [_Address.of(url, token) for url in urls]
         #: Whether the log has said that none answers. Several desks may ask them.
         self.are_missed = False
         super().__init__()
@@ -1765,10 +1771,13 @@ def _waiting(steps: collections.abc.Callable[typing.Concatenate[_Steps, P], _Asy
 
 
 class Client:
-    """Submits tasks, and gets their results. One for all threads. Without an address it asks the nodes of `APUS_URL`."""
+    """Submits tasks, and gets their results. One for all threads. Without an address it asks the nodes of `APUS_URL`.
 
-    def __init__(self, *nodes: str, timeout: float = 30) -> None:
-        self._steps = _Steps(_Nodes(nodes), timeout)
+    `token` is for a cluster that wants one; without it, that of `APUS_TOKEN` is sent, if there is one.
+    """
+
+    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+        self._steps = _Steps(_Nodes(nodes, token), timeout)
 
     @classmethod
     def _over(cls, nodes: typing.Any) -> Client:
@@ -1796,14 +1805,16 @@ class Client:
 
 
 @functools.cache
-def _made(kind: typing.Any, urls: str) -> typing.Any:
-    """One for each value of `APUS_URL`."""
+def _made(kind: typing.Any, urls: str, token: str) -> typing.Any:
+    """One for each value of `APUS_URL` and `APUS_TOKEN`."""
     return kind()
 
 
 def _client(kind: typing.Any = Client) -> typing.Any:
     """That of typed calls."""
-    return kind._over(_default.nodes) if _default.nodes is not None else _made(kind, os.environ.get("APUS_URL", ""))
+    if _default.nodes is not None:
+        return kind._over(_default.nodes)
+    return _made(kind, os.environ.get("APUS_URL", ""), os.environ.get("APUS_TOKEN", ""))
 
 
 def submit_many(calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
@@ -2144,11 +2155,12 @@ class Worker(Registry, _Owned):
     - `lease_seconds`: how long nobody may hear of this process before its tasks are given to others. Handlers may take longer.
     - `stop_seconds`: how long `stop` waits for handlers that run.
     - `app`: what the cluster calls the program and its version, such as "shop 41".
+    - `token`: for a cluster that wants one; without it, that of `APUS_TOKEN` is sent, if there is one.
     """
 
     def __init__(
         self, *nodes: str, slots: int = 4, name: str | None = None, queues: collections.abc.Sequence[str] = (),
-        lease_seconds: float = 30, stop_seconds: float = 25, app: str = "",
+        lease_seconds: float = 30, stop_seconds: float = 25, app: str = "", token: str | None = None,
     ) -> None:
         Registry.__init__(self)
         self.slots = slots
@@ -2158,6 +2170,7 @@ class Worker(Registry, _Owned):
         self.stop_seconds = stop_seconds
         self.app = app
         self._urls = nodes
+        self._token = token
         self._made_name = ""
         self._signals: dict[signal.Signals, typing.Any] = {}
         _Owned.__init__(self)
@@ -2210,9 +2223,9 @@ class Worker(Registry, _Owned):
 
     def _work(self, signals: bool) -> None:
         _forks.notice()
-        nodes = _Nodes(self._urls)
+        nodes = _Nodes(self._urls, self._token)
         self._herald = _Herald(nodes)
-        self._client = Client(*self._urls)
+        self._client = Client(*self._urls, token=self._token)
         self._loops = _Loops(self._lifespan)
         if self._lifespan.all and any(self.definition(name).is_async for name in self.handlers):
             # A worker that cannot open what its functions need takes no tasks.
@@ -2227,7 +2240,8 @@ class Worker(Registry, _Owned):
         log.info("worker %s serves %s", self._name_of_process(), ", ".join(sorted(self.handlers)))
         chunks = [definition for name in self.handlers if (definition := self.definition(name)).chunk and definition.name == name]
         self._desks = [_Desk("", self.slots)] if len(chunks) < len(self.handlers) else []
-        _look_for_schedules(self._urls, {name for name in self.handlers if self.definition(name).schedule and self.definition(name).name == name})
+        scheduled = {name for name in self.handlers if self.definition(name).schedule and self.definition(name).name == name}
+        _look_for_schedules(self._urls, scheduled, self._token)
         self._desks += [_beside("chunks", "Desk")(f".{number}", definition.chunk, definition) for number, definition in enumerate(chunks)]
         asking = [self._keep("apus-poll", functools.partial(self._poll, nodes, threads, desk)) for desk in self._desks]
         try:
@@ -2296,7 +2310,7 @@ class Worker(Registry, _Owned):
         """What runs goes to others now, and not only when its lease is over."""
         outcomes = [_Outcome.released(lease) for lease, running in list(self._running.items()) if not running.has_ended]
         if outcomes:
-            self._tell(_Nodes(self._urls), outcomes)
+            self._tell(_Nodes(self._urls, self._token), outcomes)
 
     def _give_back_signals(self) -> None:
         while self._signals:
@@ -2569,12 +2583,12 @@ around = _default.around
 lifespan = _default.lifespan
 
 
-def _look_for_schedules(nodes: collections.abc.Sequence[str], wanted: set[str]) -> None:
+def _look_for_schedules(nodes: collections.abc.Sequence[str], wanted: set[str], token: str | None = None) -> None:
     """Says which types of tasks wait for a schedule that the cluster has not been told of. In a thread, since a node may take long."""
 
     def look() -> None:
         with contextlib.suppress(Refused, Unavailable, LookupError, TypeError):
-            schedules = Client(*nodes, timeout=5).call("GET", "/api/schedules")["schedules"]
+            schedules = Client(*nodes, timeout=5, token=token).call("GET", "/api/schedules")["schedules"]
             if missing := sorted(wanted - {schedule["task"]["task_type"] for schedule in schedules}):
                 log.warning("the cluster does not know the schedule of %s: `python -m apus declare` tells it", ", ".join(missing))
 

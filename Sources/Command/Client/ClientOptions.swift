@@ -20,11 +20,17 @@ struct ClientOptions: ParsableArguments {
     @Option(name: .long, help: ArgumentHelp("A node of any cluster, as http://HOST:PORT.", valueName: "url"))
     var node: String?
 
+    @Flag(help: "Sends the token (APUS_TOKEN) to other machines over plain http, too.")
+    var insecure = false
+
     func client() throws -> ClusterClient {
+        let credentials = try Credentials(ProcessInfo.processInfo.environment, isInsecure: insecure)
+        credentials.use()
         if let url = node ?? ProcessInfo.processInfo.environment["APUS_URL"], !url.isEmpty {
             // As the libraries have it: several are separated by commas.
-            let nodes = url.split { $0 == "," || $0.isWhitespace }
-            return ClusterClient(nodes: try nodes.map { try Self.normalized(String($0)) })
+            let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.normalized(String($0)) }
+            try credentials.check(nodes)
+            return ClusterClient(nodes: nodes)
         }
         return try Self.localClient()
     }

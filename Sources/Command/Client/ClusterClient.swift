@@ -68,6 +68,7 @@ struct ClusterClient: Sendable {
     ) async throws -> Answer {
         var headers: HTTPFields = [.accept: "application/json"]
         if body != nil { headers[.contentType] = "application/json" }
+        try Credentials.current.sign(&headers, for: node)
         var question = Question(
             method, node + path, headers: headers, body: body, limit: limit, answerBytes: maximumBody)
         question.connectLimit = .seconds(2)

@@ -2,11 +2,13 @@ import ApusEventLoop
 import ApusHTTPAPI
 import ApusNodeCore
 import ApusPrimitives
+import ApusSealing
 import ApusService
 import ApusTaskExecution
 import ApusTaskHandlers
 import ApusWebServer
 import ArgumentParser
+import Foundation
 import Logging
 
 /// Composes a node out of its settings, and runs it until it is told to leave.
@@ -54,6 +56,8 @@ struct NodeRunner {
                 "fewer programs run at a time than there are slots",
                 metadata: ["programs": "\(files.programs)", "reason": "\(OpenFiles.advice)"])
         }
+        let key = ProcessInfo.processInfo.environment["APUS_CLUSTER_KEY"]
+        let roots = try key.map { try KeyRing.read(setting: $0).keys.map(\.rootToken) } ?? []
         let seeds = settings.seeds.map { Seed(resolving: $0) }
         let outbound = try OutboundHTTP(reach: settings.outbound)
         let node: Node
@@ -70,12 +74,18 @@ struct NodeRunner {
         // Two addresses share them.
         let addresses = settings.readOnly == nil ? 1 : 2
         limits.connections = min(limits.connections, max(16, files.clients / addresses))
+        let gate = TokenGate(
+            node.service,
+            addresses: [settings.http, settings.readOnly, settings.peer, settings.gossip].compactMap(\.self),
+            isAlwaysRequired: settings.tokens == .required)
+        gate.setRootTokens(roots)
         var servers: [APIServer] = []
         for case (let address?, let isReadOnly) in [(settings.http, false), (settings.readOnly, true)] {
             servers.append(
                 APIServer(
                     service: node.service, address: address, on: node.clients, scheduler: node.scheduler,
-                    settings: limits, sites: settings.publicURL, isReadOnly: isReadOnly, sibling: servers.first,
+                    settings: limits, sites: settings.publicURL, isReadOnly: isReadOnly, gate: gate,
+                    sibling: servers.first,
                     logger: logger))
         }
         let endpoints = EndpointWorker(

@@ -18,6 +18,7 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case maxQueued = "max-queued"
     case maxQueuedBytes = "max-queued-bytes"
     case onSplit = "on-split"
+    case tokens
     case outbound
     case callbackSecrets = "callback-secrets"
     case smtp
@@ -35,8 +36,8 @@ enum NodeSetting: String, CaseIterable, Sendable {
     static let environmentPrefix = "APUS_"
 
     /// Variables with the prefix that are no settings of a node: the folder of a local cluster, the address that the
-    /// client verbs ask, and how the program is called.
-    static let otherEnvironmentNames: Set<String> = ["APUS_HOME", "APUS_URL", "APUS_CALLED_AS"]
+    /// client verbs ask, their token, and how the program is called.
+    static let otherEnvironmentNames: Set<String> = ["APUS_HOME", "APUS_URL", "APUS_TOKEN", "APUS_CALLED_AS"]
 
     init?(environmentName: String) {
         guard let setting = Self.allCases.first(where: { $0.environmentName == environmentName }) else { return nil }

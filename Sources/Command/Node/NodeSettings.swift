@@ -45,6 +45,8 @@ struct NodeSettings: Equatable, Sendable {
     var maxQueued: Int
     /// About how many bytes they may take: 65,536...2^40. 2^30
     var maxQueuedBytes: Int
+    /// When clients need a token. `auto`
+    var tokens: TokenChoice
     /// Which addresses handlers may connect to. `private`
     var outbound: OutboundReach
     /// The file with the secrets that callbacks are signed with.
@@ -65,6 +67,12 @@ struct NodeSettings: Equatable, Sendable {
     var logLevel: Logger.Level
     /// `auto`
     var logFormat: LogFormat.Choice
+
+    enum TokenChoice: String, CaseIterable, Sendable {
+        /// If the cluster requires them, and the node listens beyond its machine.
+        case auto
+        case required
+    }
 
     static let maxQueuedRange = 1...100_000_000
     static let maxQueuedBytesRange = 65_536...(1 << 40)
@@ -99,6 +107,7 @@ extension NodeSettings {
         onSplit = reader.word(.onSplit, standard: .survive)
         maxQueued = reader.number(.maxQueued, standard: 1_000_000, in: Self.maxQueuedRange)
         maxQueuedBytes = reader.number(.maxQueuedBytes, standard: 1 << 30, in: Self.maxQueuedBytesRange)
+        tokens = reader.word(.tokens, standard: .auto)
         outbound = reader.word(.outbound, standard: .private)
         (callbackSecretsFile, callbackSecrets) = reader.secrets()
         (mailServerFile, mailServer) = reader.mailServer()
@@ -150,6 +159,7 @@ extension NodeSettings {
             case .maxQueued: (setting, String(maxQueued))
             case .maxQueuedBytes: (setting, String(maxQueuedBytes))
             case .onSplit: (setting, onSplit.rawValue)
+            case .tokens: (setting, tokens.rawValue)
             case .outbound: (setting, outbound.rawValue)
             // Never what is in it.
             case .callbackSecrets: (setting, callbackSecretsFile ?? callbackSecrets?.description ?? "-")

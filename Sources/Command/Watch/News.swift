@@ -79,6 +79,7 @@ final class News: Sendable {
             .get, node + "/api/events?topics=cluster", headers: [.accept: "text/event-stream"], limit: .seconds(86_400),
             answerBytes: 0)
         question.connectLimit = .seconds(2)
+        try? Credentials.current.sign(&question.headers, for: node)  // Dropped: the verb has told of it.
         question.onBody = { [self] bytes in if reading.take(bytes) { hurry() } }
         _ = try? await ClusterClient.http.get().ask(question)  // Dropped: there are other nodes, and another try.
     }

@@ -8,21 +8,21 @@ import HTTPTypes
 extension Route {
     static let apps: [Route] = [
         Route(
-            method: .get, path: "/api/apps",
+            method: .get, path: "/api/apps", scope: .read,
             operation: Operation(
                 id: "listApps", summary: "What the code of all apps has said last.",
                 answers: [.init(status: 200, description: "Ascending by name.", schema: "Apps")],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.apps($1) }),
         Route(
-            method: .get, path: "/api/apps/{app}",
+            method: .get, path: "/api/apps/{app}", scope: .read,
             operation: Operation(
                 id: "getApp", summary: "What the code of one app has said last.", parameters: [.app],
                 answers: [.init(status: 200, description: "The app.", schema: "App")],
                 problems: [.invalidInput, .notFound, .unavailable]),
             handler: { try await $0.app($1) }),
         Route(
-            method: .put, path: "/api/apps/{app}",
+            method: .put, path: "/api/apps/{app}", scope: .admin,
             operation: Operation(
                 id: "declareApp",
                 summary:
@@ -37,7 +37,7 @@ extension Route {
                 ]),
             handler: { try await $0.declareApp($1) }),
         Route(
-            method: .delete, path: "/api/apps/{app}",
+            method: .delete, path: "/api/apps/{app}", scope: .admin,
             operation: Operation(
                 id: "deleteApp", summary: "Takes back all that an app has said. Tasks that wait are kept.",
                 parameters: [.app, .dryRun],

@@ -7,19 +7,19 @@ import HTTPTypes
 extension Route {
     static let cluster: [Route] = [
         Route(
-            method: .get, path: "/api/workers", aliases: ["/workers"],
+            method: .get, path: "/api/workers", aliases: ["/workers"], scope: .watch,
             operation: Operation(
                 id: "listWorkers", summary: "Every slot of every node, and what it runs.",
                 answers: [.init(status: 200, description: "The slots.", schema: "Workers")]),
             handler: { try await $0.workers($1) }),
         Route(
-            method: .get, path: "/api/cluster",
+            method: .get, path: "/api/cluster", scope: .watch,
             operation: Operation(
                 id: "getCluster", summary: "The cluster as this node sees it.",
                 answers: [.init(status: 200, description: "Members, ledgers, takeovers, losses.", schema: "Cluster")]),
             handler: { try await $0.cluster($1) }),
         Route(
-            method: .get, path: "/api/cluster/recovery",
+            method: .get, path: "/api/cluster/recovery", scope: .watch,
             operation: Operation(
                 id: "getRecovery",
                 summary: "What is missing of the cluster, and what it would cost to go on without it. Changes nothing.",
@@ -27,7 +27,7 @@ extension Route {
                 problems: [.unavailable]),
             handler: { try await $0.recovery($1) }),
         Route(
-            method: .post, path: "/api/cluster/recover",
+            method: .post, path: "/api/cluster/recover", scope: .admin,
             operation: Operation(
                 id: "recoverCluster",
                 summary: "Goes on without the voters and copies that are missing: they will not come back.",
@@ -36,13 +36,13 @@ extension Route {
                 problems: [.notNeeded, .invalidInput, .unavailable]),
             handler: { try await $0.recover($1) }),
         Route(
-            method: .post, path: "/api/cluster/drain",
+            method: .post, path: "/api/cluster/drain", scope: .admin,
             operation: Operation(
                 id: "drainNode", summary: "This node takes no new work, and finishes or hands over what it has.",
                 answers: [.init(status: 202, description: "It has begun.", schema: "Status")]),
             handler: { try await $0.drain($1) }),
         Route(
-            method: .post, path: "/api/cluster/leave",
+            method: .post, path: "/api/cluster/leave", scope: .admin,
             operation: Operation(
                 id: "leaveCluster", summary: "Drains this node, then ends its process.",
                 answers: [.init(status: 202, description: "It has begun.", schema: "Status")]),
@@ -51,19 +51,19 @@ extension Route {
 
     static let node: [Route] = [
         Route(
-            method: .get, path: "/health", aliases: ["/api/health"],
+            method: .get, path: "/health", aliases: ["/api/health"], scope: .watch,
             operation: Operation(
                 id: "health", summary: "How this node is, for people; probes ask /livez and /readyz.",
                 answers: [.init(status: 200, description: "How it is.", schema: "Health")]),
             handler: { try await $0.health($1) }),
         Route(
-            method: .get, path: "/livez",
+            method: .get, path: "/livez", scope: .none,
             operation: Operation(
                 id: "live", summary: "Whether the node makes progress; asks nothing else.",
                 answers: [.init(status: 200, description: "It does.", schema: "Status")], problems: [.unavailable]),
             handler: { try await $0.live($1) }),
         Route(
-            method: .get, path: "/readyz",
+            method: .get, path: "/readyz", scope: .none,
             operation: Operation(
                 id: "ready", summary: "Whether the node takes submissions.",
                 answers: [.init(status: 200, description: "It does.", schema: "Status")], problems: [.unavailable]),

@@ -8,7 +8,7 @@ extension Route {
     /// What is done by the node that the path names, whichever is asked.
     static let nodes: [Route] = [
         Route(
-            method: .post, path: "/api/nodes/{node}/drain",
+            method: .post, path: "/api/nodes/{node}/drain", scope: .admin,
             operation: Operation(
                 id: "drainNamedNode", summary: "A node takes no new work, and finishes or hands over what it has.",
                 parameters: [.node],
@@ -16,7 +16,7 @@ extension Route {
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.retire($1, leave: false) }),
         Route(
-            method: .post, path: "/api/nodes/{node}/leave",
+            method: .post, path: "/api/nodes/{node}/leave", scope: .admin,
             operation: Operation(
                 id: "removeNamedNode",
                 summary: "Drains a node, then ends its process; of one that is dead: it will not come back.",
@@ -25,7 +25,7 @@ extension Route {
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.retire($1, leave: true) }),
         Route(
-            method: .put, path: "/api/nodes/{node}/log-level",
+            method: .put, path: "/api/nodes/{node}/log-level", scope: .admin,
             operation: Operation(
                 id: "setLogLevel", summary: "Changes what a node logs, while it runs.", parameters: [.node],
                 body: "LogLevel",

@@ -8,14 +8,14 @@ import HTTPTypes
 extension Route {
     static let letters: [Route] = [
         Route(
-            method: .get, path: "/api/dead-letters",
+            method: .get, path: "/api/dead-letters", scope: .read, patterns: .filter,
             operation: Operation(
                 id: "listDeadLetters", summary: "Tasks that have failed for good, newest first, without payload.",
                 parameters: letterFilters + Operation.Parameter.page(of: "Tasks"),
                 answers: [.init(status: 200, description: "A page.", schema: "TaskList")], problems: [.invalidInput]),
             handler: { try await $0.letters($1) }),
         Route(
-            method: .get, path: "/api/dead-letters/groups",
+            method: .get, path: "/api/dead-letters/groups", scope: .read, patterns: .filter,
             operation: Operation(
                 id: "groupDeadLetters",
                 summary:
@@ -31,21 +31,21 @@ extension Route {
             try await $0.purgeLetters($1)
         },
         Route(
-            method: .get, path: "/api/dead-letters/{id}",
+            method: .get, path: "/api/dead-letters/{id}", scope: .read, patterns: .task,
             operation: Operation(
                 id: "getDeadLetter", summary: "One dead letter.", parameters: [.id],
                 answers: [.init(status: 200, description: "The task.", schema: "Task")],
                 problems: [.notFound, .invalidInput, .unavailable]),
             handler: { try await $0.letter($1) }),
         Route(
-            method: .post, path: "/api/dead-letters/{id}/retry",
+            method: .post, path: "/api/dead-letters/{id}/retry", scope: .admin,
             operation: Operation(
                 id: "retryDeadLetter", summary: "Begins a new run of a dead letter.", parameters: [.id],
                 answers: [.init(status: 200, description: "The task: pending, in its new run.", schema: "Task")],
                 problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
             handler: { try await $0.retryLetter($1) }),
         Route(
-            method: .post, path: "/api/dead-letters/{id}/purge",
+            method: .post, path: "/api/dead-letters/{id}/purge", scope: .admin,
             operation: Operation(
                 id: "purgeDeadLetter", summary: "Forgets a dead letter.", parameters: [.id],
                 answers: [.init(status: 200, description: "It is gone.", schema: "Purged")],
@@ -67,7 +67,7 @@ extension Route {
         _ handler: @escaping @Sendable (API, APIRequest) async throws -> Response
     ) -> Route {
         Route(
-            method: .post, path: "/api/dead-letters/\(verb)",
+            method: .post, path: "/api/dead-letters/\(verb)", scope: .admin,
             operation: Operation(
                 id: id, summary: summary, body: "LetterFilter", isBodyOptional: true,
                 answers: [.init(status: 200, description: "How many there were.", schema: "Sweep")],

@@ -7,7 +7,7 @@ import HTTPTypes
 extension Route {
     static let metrics: [Route] = [
         Route(
-            method: .get, path: "/metrics",
+            method: .get, path: "/metrics", scope: .watch,
             operation: Operation(
                 id: "getMetrics", summary: "What this node tells of itself, for Prometheus.",
                 answers: [
@@ -15,7 +15,7 @@ extension Route {
                 ]),
             handler: { api, _ in await api.metrics() }),
         Route(
-            method: .get, path: "/api/scaling",
+            method: .get, path: "/api/scaling", scope: .watch,
             operation: Operation(
                 id: "getScaling", summary: "How many slots and nodes the cluster's tasks want.",
                 answers: [.init(status: 200, description: "By the last minute.", schema: "Scaling")],

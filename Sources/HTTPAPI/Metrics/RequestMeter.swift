@@ -8,8 +8,6 @@ final class RequestMeter: Sendable {
     private struct Answers: Sendable {
         /// By the first digit of the status.
         let classes = (1...5).map { _ in Counter() }
-        /// It may wait for as long as its client wants.
-        let mayWait: Bool
     }
 
     private static let bounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10]
@@ -17,21 +15,26 @@ final class RequestMeter: Sendable {
     private let operations: [String: Answers]
     private let times = (0...RequestMeter.bounds.count).map { _ in Counter() }
     private let nanoseconds = Counter()
+    private let refusals = [401, 403, 429].map { (status: $0, count: Counter()) }
 
     init(_ routes: [Route]) {
         operations = Dictionary(
-            uniqueKeysWithValues: routes.map { route in
-                let waits = route.operation.parameters.contains { $0.name == "wait" }
-                return (route.operation.id, Answers(mayWait: waits || route.operation.body == "LeaseRequest"))
-            })
+            uniqueKeysWithValues: routes.map { ($0.operation.id, Answers()) })
     }
 
-    fileprivate func note(_ operation: Operation, _ request: APIRequest, _ status: Int, took: Duration) {
-        guard let answers = operations[operation.id] else { return }
+    fileprivate func note(_ route: Route, _ request: APIRequest, _ status: Int, took: Duration) {
+        guard let answers = operations[route.operation.id] else { return }
         answers.classes[min(max(status / 100, 1), 5) - 1].add()
-        if answers.mayWait, operation.body == "LeaseRequest" || request.asksToWait { return }
+        if route.mayWait(for: request) { return }
         times[Histogram.place(of: took.secondsValue, in: Self.bounds)].add()
         nanoseconds.add(Int(took.nanoseconds))
+    }
+
+    /// - Returns: whether this status says that somebody was not let in, which is counted.
+    func noteRefusal(_ status: Int) -> Bool {
+        let refusal = refusals.first { $0.status == status }
+        refusal?.count.add()
+        return refusal != nil
     }
 
     var metrics: [Metric] {
@@ -46,22 +49,30 @@ final class RequestMeter: Sendable {
         return [
             Metric("apus_http_requests_total", .counter, "Requests that this node has answered.", series),
             .histogram("apus_http_request_seconds", "How long that took, but for those that asked to wait.", took),
+            Metric(
+                "apus_http_refusals_total", .counter, "Requests that were refused for their token, or for having none.",
+                refusals.map { Metric.Series([.init("code", "\($0.status)")], .number(Double($0.count.total))) }),
         ]
     }
 }
 
 extension Route {
+    /// Whether the answer may take as long as the client wants.
+    func mayWait(for request: APIRequest) -> Bool {
+        operation.body == "LeaseRequest" || request.asksToWait && operation.parameters.contains { $0.name == "wait" }
+    }
+
     /// Calls the handler, and counts what it answers.
     func answer(_ api: API, _ request: APIRequest) async throws -> Response {
         let clock = ContinuousClock()
         let begin = clock.now
         do {
             let response = try await handler(api, request)
-            api.requests.note(operation, request, response.status.code, took: clock.now - begin)
+            api.requests.note(self, request, response.status.code, took: clock.now - begin)
             return response
         } catch {
             let status = (error as? Problem)?.response.status.code ?? 500
-            api.requests.note(operation, request, status, took: clock.now - begin)
+            api.requests.note(self, request, status, took: clock.now - begin)
             throw error
         }
     }

@@ -52,6 +52,7 @@ enum Documentation {
             html += "<p>Also at \(route.aliases.map { "<code>\($0)</code>" }.joined(separator: ", ")).</p>\n"
         }
         html += "<table>\n"
+        if route.scope != .none { html += "<tr><td>token</td><td>\(route.scope.text)</td><td></td></tr>\n" }
         for parameter in operation.parameters {
             html += "<tr><td>\(parameter.place)</td><td><code>\(parameter.name)</code></td>"
             html += "<td>\(escaped(parameter.description)) \(type(of: parameter.schema))</td></tr>\n"
@@ -83,7 +84,7 @@ enum Documentation {
         "Workflow": #"{"chain": [{"task_type": "echo"}, {"task_type": "echo"}]}"#,
         "ScheduleDraft": #"{"interval": 60, "task": {"task_type": "echo"}}"#,
         "NewSubscription": ##"{"topic": "orders.#", "task": {"task_type": "echo"}}"##,
-        "Message": #"{"payload": {"order": 7}}"#,
+        "TokenDraft": #"{"scopes": ["submit"]}"#, "Message": #"{"payload": {"order": 7}}"#,
     ]
 
     private static func section(of schema: JSONValue, _ name: String) -> String {

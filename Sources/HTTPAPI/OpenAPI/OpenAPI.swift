@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusViews
 import ApusWebServer
 import HTTPTypes
 
@@ -11,7 +12,14 @@ enum OpenAPI {
             "title": "Apus", "version": "1",
             "description": "A distributed task queue without a broker. Any node answers every request.",
         ],
-        "paths": .object(paths), "components": ["schemas": .object(Schemas.all)],
+        "paths": .object(paths),
+        "components": ["schemas": .object(Schemas.all), "securitySchemes": ["token": token]],
+    ]
+
+    private static let token: JSONValue = [
+        "type": "http", "scheme": "bearer",
+        "description":
+            "Made by `apus token add`. A node needs none unless it was told to, or its cluster requires tokens.",
     ]
 
     private static let paths: [String: JSONValue] = {
@@ -30,8 +38,13 @@ enum OpenAPI {
         var members: [String: JSONValue] = [
             "operationId": .string(operation.id + (isAlias ? "Alias" : "")),
             "summary": .string(isAlias ? "The same as \(route.path)." : operation.summary),
-            "responses": .object(responses(of: operation)),
+            "responses": .object(responses(of: route)),
         ]
+        if route.scope != .none {
+            // Any one of these is enough. The empty one stands for nodes that want no token.
+            let scopes: [JSONValue] = route.scope.holders.names.map { ["token": [.string($0)]] }
+            members["security"] = .array(scopes + [.object([:])])
+        }
         if !operation.parameters.isEmpty { members["parameters"] = .array(operation.parameters.map(parameter)) }
         if let body = operation.body {
             var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(body)]]
@@ -53,7 +66,9 @@ enum OpenAPI {
         return .object(members)
     }
 
-    private static func responses(of operation: Operation) -> [String: JSONValue] {
+    private static func responses(of route: Route) -> [String: JSONValue] {
+        let operation = route.operation
+        let refusals: [Problem.Kind] = route.scope == .none ? [] : [.unauthorized, .forbidden, .tooManyRequests]
         var responses: [String: JSONValue] = [:]
         for answer in operation.answers {
             let other = answer.mediaType == "text/event-stream" ? Schemas.serverSentEvent : ["type": "string"]
@@ -64,7 +79,7 @@ enum OpenAPI {
             }
             responses[String(answer.status)] = .object(response)
         }
-        for kind in operation.problems { responses[String(kind.status.code)] = problem(kind.title) }
+        for kind in operation.problems + refusals { responses[String(kind.status.code)] = problem(kind.title) }
         responses["default"] = problem("Any other problem.")
         return responses
     }

@@ -9,19 +9,19 @@ import HTTPTypes
 extension Route {
     static let queues: [Route] = [
         Route(
-            method: .get, path: "/api/queues", aliases: ["/queues"],
+            method: .get, path: "/api/queues", aliases: ["/queues"], scope: .watch,
             operation: Operation(
                 id: "listQueues", summary: "Every queue that holds tasks or has settings, over the whole cluster.",
                 answers: [.init(status: 200, description: "The queues.", schema: "Queues")]),
             handler: { try await $0.queues($1) }),
         Route(
-            method: .get, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"],
+            method: .get, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .watch,
             operation: Operation(
                 id: "getQueue", summary: "One queue, over the whole cluster.", parameters: [.queue],
                 answers: [.init(status: 200, description: "The queue.", schema: "Queue")], problems: [.notFound]),
             handler: { try await $0.queue($1) }),
         Route(
-            method: .patch, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"],
+            method: .patch, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .admin,
             operation: Operation(
                 id: "changeQueue",
                 summary:

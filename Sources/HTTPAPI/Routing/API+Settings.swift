@@ -45,6 +45,13 @@ extension Problem {
                 .tooManyTaskTypes,
                 "\(Limits.configuredTypes) types of tasks may have settings, which take \(Limits.typeSettingsBytes) bytes "
                     + "together: take those of another one back, by null for each")
+        case .tooManyTokens:
+            Problem(
+                .tooManyTokens,
+                "there may be \(Limits.tokens) tokens, which take \(Limits.tokensBytes) bytes together: revoke another one"
+            )
+        case .tokenExists:
+            Problem(.tokenExists, "a token of this name holds: revoke it first, or give the new one another name")
         case .invalid, .tooManySchedules, .schedulesTooLarge, .unknownSchedule, .tooManyApps:
             Problem.invalid("", "the settings would break a rule; nothing was changed")
         }

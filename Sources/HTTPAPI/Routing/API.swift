@@ -17,6 +17,10 @@ struct API: Sendable {
     var quietTime = ServerSettings().quietTime
     /// Nil: nobody can listen, since there is no server.
     var events: EventHub?
+    /// Nil: everybody may do everything, since he is in the same process.
+    var gate: TokenGate?
+    /// Of the request that is being answered; nil: it has no token, and needs none.
+    var caller: Caller?
     var requests = RequestMeter(Route.all)
     let logger: Logger
 

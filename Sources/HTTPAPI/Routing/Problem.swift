@@ -44,6 +44,11 @@ struct Problem: Error {
         case misdirected
         case upgradeRequired = "upgrade-required"
         case notPossible = "not-possible"
+        case unauthorized
+        case forbidden
+        case tooManyRequests = "too-many-requests"
+        case tooManyTokens = "too-many-tokens"
+        case tokenExists = "token-exists"
 
         var status: HTTPResponse.Status {
             switch self {
@@ -52,7 +57,8 @@ struct Problem: Error {
             case .methodNotAllowed: .methodNotAllowed
             case .requestTimeout: .requestTimeout
             case .alreadyFinished, .notNeeded, .wrongState, .keyPending, .tooManyQueues, .tooManySubscriptions,
-                .tooManySchedules, .tooManyTaskTypes, .tooManyApps, .olderMember, .notPossible:
+                .tooManySchedules, .tooManyTaskTypes, .tooManyApps, .olderMember, .notPossible, .tooManyTokens,
+                .tokenExists:
                 .conflict
             case .resultExpired, .leaseLost: .gone
             case .contentTooLarge: .contentTooLarge
@@ -63,7 +69,9 @@ struct Problem: Error {
             case .internalError: .internalServerError
             case .unavailable, .full, .tooManyConnections: .serviceUnavailable
             case .unconfirmed: .gatewayTimeout
-            case .foreignPage, .readOnly: .forbidden
+            case .unauthorized: .unauthorized
+            case .foreignPage, .readOnly, .forbidden: .forbidden
+            case .tooManyRequests: .tooManyRequests
             case .misdirected: .misdirectedRequest
             case .upgradeRequired: .init(code: 426, reasonPhrase: "Upgrade Required")
             case .diskFull: .init(code: 507, reasonPhrase: "Insufficient Storage")
@@ -108,6 +116,11 @@ struct Problem: Error {
             case .misdirected: "A request for somebody else"
             case .upgradeRequired: "A WebSocket without its Upgrade"
             case .notPossible: "Not possible at this node"
+            case .unauthorized: "No token that holds"
+            case .forbidden: "The token does not allow this"
+            case .tooManyRequests: "Too many requests"
+            case .tooManyTokens: "Too many tokens"
+            case .tokenExists: "A token has this name"
             }
         }
     }

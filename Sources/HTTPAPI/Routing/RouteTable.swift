@@ -9,6 +9,9 @@ struct Route: Sendable {
     let path: String
     /// Other paths with the same answer.
     var aliases: [String] = []
+    /// It has no default, so that nobody forgets to think of it.
+    let scope: Scope
+    var patterns = PatternCheck.refusal
     let operation: Operation
     let handler: @Sendable (API, APIRequest) async throws -> Response
 }

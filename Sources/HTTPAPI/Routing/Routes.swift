@@ -5,29 +5,29 @@ extension Route {
     /// All there is.
     static let all: [Route] =
         tasks + changes + letters + workflows + queues + topics + schedules + apps + leases + taskTypes + cluster
-        + watching + node + nodes + documentation + metrics
+        + watching + node + nodes + tokens + documentation + metrics
 
     private static let documentation: [Route] = [
         Route(
-            method: .get, path: "/openapi.json",
+            method: .get, path: "/openapi.json", scope: .none,
             operation: Operation(
                 id: "openAPI", summary: "This document.",
                 answers: [.init(status: 200, description: "OpenAPI 3.1.", schema: "OpenAPI")]),
             handler: { api, _ in api.openAPI() }),
         Route(
-            method: .get, path: "/docs",
+            method: .get, path: "/docs", scope: .none,
             operation: Operation(
                 id: "docs", summary: "This document as a page.",
                 answers: [.init(status: 200, description: "A page.", schema: nil, mediaType: "text/html")]),
             handler: { api, _ in api.page(Documentation.docs) }),
         Route(
-            method: .get, path: "/",
+            method: .get, path: "/", scope: .none,
             operation: Operation(
                 id: "index", summary: "The dashboard.",
                 answers: [.init(status: 200, description: "A page.", schema: nil, mediaType: "text/html")]),
             handler: { try await $0.dashboard($1) }),
         Route(
-            method: .get, path: "/assets/{file}",
+            method: .get, path: "/assets/{file}", scope: .none,
             operation: Operation(
                 id: "asset", summary: "A file of the dashboard.",
                 parameters: [.file],

@@ -9,20 +9,20 @@ import HTTPTypes
 extension Route {
     static let schedules: [Route] = [
         Route(
-            method: .get, path: "/api/schedules",
+            method: .get, path: "/api/schedules", scope: .read,
             operation: Operation(
                 id: "listSchedules", summary: "Every schedule of the cluster.",
                 answers: [.init(status: 200, description: "Ascending by name.", schema: "Schedules")]),
             handler: { try await $0.schedules($1) }),
         Route(
-            method: .get, path: "/api/schedules/{schedule}",
+            method: .get, path: "/api/schedules/{schedule}", scope: .read,
             operation: Operation(
                 id: "getSchedule", summary: "One schedule: when it fires next, and what became of its last firings.",
                 parameters: [.schedule],
                 answers: [.init(status: 200, description: "The schedule.", schema: "Schedule")], problems: [.notFound]),
             handler: { try await $0.schedule($1) }),
         Route(
-            method: .put, path: "/api/schedules/{schedule}",
+            method: .put, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
                 id: "putSchedule",
                 summary: "Makes a schedule, or changes it: what is not given is as in a new one.",
@@ -37,7 +37,7 @@ extension Route {
                 ]),
             handler: { try await $0.putSchedule($1) }),
         Route(
-            method: .delete, path: "/api/schedules/{schedule}",
+            method: .delete, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
                 id: "deleteSchedule", summary: "Ends a schedule. Tasks that it has submitted go on.",
                 parameters: [.schedule],
@@ -118,7 +118,7 @@ extension API {
                 .tooManySchedules,
                 "all schedules together may take \(Limits.schedulesBytes) bytes: delete some, or make their tasks smaller"
             )
-        case .invalid, .tooManyQueues, .tooManySubscriptions, .tooManyTypes, .tooManyApps:
+        case .invalid, .tooManyQueues, .tooManySubscriptions, .tooManyTypes, .tooManyApps, .tooManyTokens, .tokenExists:
             .invalid("", "the schedule would break a rule; nothing was changed")
         }
     }

@@ -61,7 +61,7 @@ struct APIResponder: Sendable {
             if api.isReadOnly, method != .get {
                 throw Problem(.readOnly, "this address of \(api.service.nodeName) only answers questions")
             }
-            return try await route.answer(api, APIRequest(request: request, parameter: parameter, page: page))
+            return try await api.answer(APIRequest(request: request, parameter: parameter, page: page), by: route)
         }
         if method == .options { return Response(status: .noContent, headers: [.allow: endpoint.allow]) }
         throw Problem(

@@ -19,14 +19,16 @@ public struct APIServer: Sendable {
     ///   - address: where to listen; port 0 lets the system choose.
     ///   - sites: what browsers call the node behind its proxies.
     ///   - isReadOnly: refuses whatever would change something.
+    ///   - gate: the same for all addresses of a node; nil: this is its only one.
     ///   - sibling: another address of the same node. Their requests are counted together.
     public init(
         service: any ClusterService, address: Address, on network: any StreamNetwork, scheduler: any Scheduler,
         settings: ServerSettings = ServerSettings(), sites: [WebSite] = [], isReadOnly: Bool = false,
-        sibling: APIServer? = nil, logger: Logger
+        gate: TokenGate? = nil, sibling: APIServer? = nil, logger: Logger
     ) {
         var api = API(service: service, clock: wallClock, logger: logger)
         api.pages = PageGuard(listeningOn: address, sites: sites)
+        api.gate = gate ?? TokenGate(service, addresses: [address])
         api.isReadOnly = isReadOnly
         api.quietTime = settings.quietTime
         if let sibling { api.requests = sibling.requests }

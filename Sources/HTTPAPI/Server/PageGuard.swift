@@ -90,7 +90,7 @@ struct PageGuard: Sendable {
         return site.host == host.lowercased() || isLoopback(member.host) && isLoopback(site.host)
     }
 
-    private static func isLoopback(_ host: String) -> Bool {
+    static func isLoopback(_ host: String) -> Bool {
         host == "localhost" || host.hasSuffix(".localhost") || host == "::1" || host == "[::1]"
             || host.hasPrefix("127.") && isNumeric(host)
     }
@@ -137,7 +137,7 @@ extension Response {
             status: .noContent,
             headers: [
                 .accessControlAllowMethods: allowed,
-                .accessControlAllowHeaders: "Content-Type, Idempotency-Key, Prefer",
+                .accessControlAllowHeaders: "Authorization, Content-Type, Idempotency-Key, Prefer",
                 .accessControlMaxAge: "600",
             ])
     }

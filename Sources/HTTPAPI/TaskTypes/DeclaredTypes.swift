@@ -12,6 +12,7 @@ extension API {
     /// To be called when all else of the request is right: what is refused leaves no types behind.
     func declareTypes(of request: APIRequest) async throws {
         let types = try Self.declaredTypes(request.headers)
+        try requireWithinPatterns(types: types)
         guard !types.isEmpty, await !service.declare(types) else { return }
         throw Problem.tooManyTypes
     }

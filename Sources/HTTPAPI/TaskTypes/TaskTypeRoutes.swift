@@ -9,7 +9,7 @@ import HTTPTypes
 extension Route {
     static let taskTypes: [Route] = [
         Route(
-            method: .patch, path: "/api/task-types/{type}",
+            method: .patch, path: "/api/task-types/{type}", scope: .admin,
             operation: Operation(
                 id: "changeTaskType",
                 summary:
@@ -22,13 +22,13 @@ extension Route {
                 ]),
             handler: { try await $0.changeTaskType($1) }),
         Route(
-            method: .get, path: "/api/task-types",
+            method: .get, path: "/api/task-types", scope: .read,
             operation: Operation(
                 id: "listTaskTypes", summary: "The types of tasks that can be submitted, and who serves them.",
                 answers: [.init(status: 200, description: "Ascending by name.", schema: "TaskTypes")]),
             handler: { try await $0.taskTypes($1) }),
         Route(
-            method: .delete, path: "/api/task-types/{type}",
+            method: .delete, path: "/api/task-types/{type}", scope: .admin,
             operation: Operation(
                 id: "forgetTaskType",
                 summary: "Forgets a type that workers have served: its tasks are refused until one serves it again.",

@@ -8,6 +8,8 @@ enum BatchParser {
     enum Item {
         case task(SubmissionParser.Outcome)
         case malformed(JSONError)
+        /// The token of the request does not allow it.
+        case refused(Problem)
     }
 
     /// - Parameter isLines: NDJSON, as the media type says; nil: it does not say, so an array is what begins with `[`.

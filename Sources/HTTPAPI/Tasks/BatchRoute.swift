@@ -13,8 +13,12 @@ extension API {
         try refuseIdempotencyKey(request)
         let format = try BodyFormat.of(request.headers, allowsLines: true)
         // The media type decides; `application/json` may be one of the many clients that send NDJSON by that name.
-        let items = try BatchParser.parse(
+        var items = try BatchParser.parse(
             request.body, isLines: format == .lines ? true : nil, now: clock(), settings: service.settings)
+        for place in confined == nil ? 0..<0 : items.indices {
+            guard case .task(.spec(let spec)) = items[place], let problem = await objection(to: spec) else { continue }
+            items[place] = .refused(problem)
+        }
         try await declareTypes(of: request)
         return try await submit(items, TraceParent(of: request.headers))
     }
@@ -24,6 +28,7 @@ extension API {
         specs.reserveCapacity(items.count)
         for case .task(.spec(var spec)) in items {
             trace?.mark(&spec)
+            caller?.mark(&spec)
             specs.append(spec)
         }
         let outcomes = specs.isEmpty ? [] : await service.submit(specs)
@@ -52,6 +57,7 @@ extension API {
         for item in items {
             switch item {
             case .malformed(let error): results.append(.rejected(Problem.malformed(error).document))
+            case .refused(let problem): results.append(.rejected(problem.document))
             case .task(.invalid(let errors)): results.append(.rejected(Problem.invalid(errors).document))
             case .task(.spec):
                 switch outcomes[next] {

@@ -8,7 +8,7 @@ import HTTPTypes
 extension Route {
     static let changes: [Route] = [
         Route(
-            method: .patch, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"],
+            method: .patch, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .submit, patterns: .task,
             operation: Operation(
                 id: "changeTask", summary: "Changes the priority, or the time, of a task that waits.",
                 parameters: [.id], body: "Change",
@@ -19,7 +19,8 @@ extension Route {
                 ]),
             handler: { try await $0.change($1) }),
         Route(
-            method: .post, path: "/api/tasks/{id}/retry", aliases: ["/tasks/{id}/retry"],
+            method: .post, path: "/api/tasks/{id}/retry", aliases: ["/tasks/{id}/retry"], scope: .submit,
+            patterns: .task,
             operation: Operation(
                 id: "retryTask",
                 summary: "Begins a new run of a task that has failed, was cancelled, or has expired.",
@@ -28,14 +29,15 @@ extension Route {
                 problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
             handler: { try await $0.retry($1) }),
         Route(
-            method: .get, path: "/api/tasks/{id}/events", aliases: ["/tasks/{id}/events"],
+            method: .get, path: "/api/tasks/{id}/events", aliases: ["/tasks/{id}/events"], scope: .task,
+            patterns: .task,
             operation: Operation(
                 id: "getTaskEvents", summary: "What has happened to a task: every transition, with its time and node.",
                 parameters: [.id], answers: [.init(status: 200, description: "In order.", schema: "Events")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.events($1) }),
         Route(
-            method: .get, path: "/api/tasks/{id}/why", aliases: ["/tasks/{id}/why"],
+            method: .get, path: "/api/tasks/{id}/why", aliases: ["/tasks/{id}/why"], scope: .task, patterns: .task,
             operation: Operation(
                 id: "explainTask", summary: "Why a task does not run.", parameters: [.id],
                 answers: [.init(status: 200, description: "The reason.", schema: "Why")],

@@ -8,7 +8,7 @@ import HTTPTypes
 extension Route {
     static let tasks: [Route] = [
         Route(
-            method: .post, path: "/api/tasks", aliases: ["/tasks"],
+            method: .post, path: "/api/tasks", aliases: ["/tasks"], scope: .submit, patterns: .own,
             operation: Operation(
                 id: "submitTask", summary: "Submits a task. It is durable when the answer is sent.",
                 parameters: [.wait, .prefer, .idempotencyKey, .traceParent, .declared], body: "Submission",
@@ -26,14 +26,14 @@ extension Route {
                 ]),
             handler: { try await $0.submit($1) }),
         Route(
-            method: .get, path: "/api/tasks", aliases: ["/tasks"],
+            method: .get, path: "/api/tasks", aliases: ["/tasks"], scope: .read, patterns: .filter,
             operation: Operation(
                 id: "listTasks", summary: "Tasks of the whole cluster, newest first, without payload and result.",
                 parameters: taskFilters(among: TaskStatus.allCases) + Operation.Parameter.page(of: "Tasks"),
                 answers: [.init(status: 200, description: "A page.", schema: "TaskList")], problems: [.invalidInput]),
             handler: { try await $0.list($1) }),
         Route(
-            method: .delete, path: "/api/tasks", aliases: ["/tasks"],
+            method: .delete, path: "/api/tasks", aliases: ["/tasks"], scope: .admin,
             operation: Operation(
                 id: "cancelTasks",
                 summary:
@@ -50,7 +50,7 @@ extension Route {
                 problems: [.invalidInput]),
             handler: { try await $0.cancelAll($1) }),
         Route(
-            method: .post, path: "/api/tasks/batch", aliases: ["/tasks/batch"],
+            method: .post, path: "/api/tasks/batch", aliases: ["/tasks/batch"], scope: .submit, patterns: .own,
             operation: Operation(
                 id: "submitBatch",
                 summary: "Submits up to \(Limits.batchTasks) tasks, each accepted or refused on its own.",
@@ -65,7 +65,7 @@ extension Route {
                 ]),
             handler: { try await $0.submitBatch($1) }),
         Route(
-            method: .get, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"],
+            method: .get, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .task, patterns: .task,
             operation: Operation(
                 id: "getTask", summary: "One task, from whichever node has it.",
                 parameters: [.id, .wait, .at, .prefer],
@@ -73,7 +73,7 @@ extension Route {
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.get($1) }),
         Route(
-            method: .delete, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"],
+            method: .delete, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .submit, patterns: .task,
             operation: Operation(
                 id: "cancelTask", summary: "Cancels a task that waits, and asks one that runs to stop.",
                 parameters: [.id],
@@ -124,6 +124,8 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         var spec = try parse(request.body, key)
         TraceParent(of: request.headers)?.mark(&spec)
+        caller?.mark(&spec)
+        if confined != nil, let problem = await objection(to: spec) { throw problem }
         try await declareTypes(of: request)
         let outcomes = await service.submit([spec])
         guard case .accepted(let accepted) = outcomes.first else {
@@ -231,6 +233,12 @@ extension API {
                         pointer: "/depends_on/\(position)",
                         detail: "there is no such task, or it ended and its result_ttl is over")
                 })
+        // Its id would let him see a task that may be somebody else's.
+        case .keyConflict where confined != nil || caller?.token.scopes.implied.contains(.read) == false:
+            Problem(
+                .keyConflict,
+                "this idempotency key was used for another request, or with another token; nothing was accepted. Use a new "
+                    + "key for a new task")
         case .keyConflict(let id):
             Problem(
                 .keyConflict,
@@ -310,9 +318,10 @@ extension API {
         // The result itself, and the document that it becomes a part of.
         let hasRoom = { @Sendable [client = request.client] bytes in await client.hasRoom(for: 2 * bytes) }
         guard let wait else { return await service.task(id, wait: nil, hasRoom: hasRoom) }
-        return await untilClientLeaves(request.client) { [service] in
+        let lookup = await untilClientLeaves(request.client) { [service] in
             await service.task(id, wait: wait.duration, hasRoom: hasRoom)
         }
+        return objection(to: .task).map { .unavailable($0.document.detail) } ?? lookup
     }
 
     /// A document as the registry kept it. What comes from there is not trusted to be JSON.

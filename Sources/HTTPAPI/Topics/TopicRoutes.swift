@@ -10,7 +10,7 @@ import HTTPTypes
 extension Route {
     static let topics: [Route] = [
         Route(
-            method: .post, path: "/api/topics/{topic}",
+            method: .post, path: "/api/topics/{topic}", scope: .submit,
             operation: Operation(
                 id: "publish",
                 summary: "Publishes a message: a task for each subscription whose pattern fits the topic, all or none.",
@@ -31,21 +31,21 @@ extension Route {
                 ]),
             handler: { try await $0.publish($1) }),
         Route(
-            method: .get, path: "/api/subscriptions",
+            method: .get, path: "/api/subscriptions", scope: .read,
             operation: Operation(
                 id: "listSubscriptions", summary: "All subscriptions.",
                 answers: [.init(status: 200, description: "Ascending by name.", schema: "Subscriptions")],
                 problems: [.unavailable]),
             handler: { try await $0.subscriptions($1) }),
         Route(
-            method: .get, path: "/api/subscriptions/{subscription}",
+            method: .get, path: "/api/subscriptions/{subscription}", scope: .read,
             operation: Operation(
                 id: "getSubscription", summary: "One subscription.", parameters: [.subscription],
                 answers: [.init(status: 200, description: "The subscription.", schema: "Subscription")],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.subscription($1) }),
         Route(
-            method: .put, path: "/api/subscriptions/{subscription}",
+            method: .put, path: "/api/subscriptions/{subscription}", scope: .admin,
             operation: Operation(
                 id: "subscribe",
                 summary: "Subscribes to topics, or changes a subscription: messages from now on go by it.",
@@ -60,7 +60,7 @@ extension Route {
                 ]),
             handler: { try await $0.subscribe($1) }),
         Route(
-            method: .delete, path: "/api/subscriptions/{subscription}",
+            method: .delete, path: "/api/subscriptions/{subscription}", scope: .admin,
             operation: Operation(
                 id: "unsubscribe", summary: "Ends a subscription. The tasks of messages before go on.",
                 parameters: [.subscription],
@@ -80,7 +80,8 @@ extension API {
         guard TopicPattern.isTopic(topic) else {
             throw Problem.invalid("topic", "\(TopicParser.topicRule), got \(quoted(topic))")
         }
-        let message = try TopicParser.message(topic, request.body, key: key)
+        var message = try TopicParser.message(topic, request.body, key: key)
+        caller?.claim(&message.idempotency)
         let now = clock()
         let trace = TraceParent(of: request.headers)
         let task = { @Sendable (subscription: Subscription, settings: ClusterSettings) -> TaskSpec? in

@@ -12,6 +12,8 @@ final class EventClient: @unchecked Sendable {
     private var backlog = EventBacklog()
     /// When something was written last.
     private var writtenAt: Instant
+    /// Its token has ended. It gets nothing more, and the next look ends its stream.
+    private var isDismissed = false
     /// Tells it what it has missed.
     private let lagging: ([StreamEvent.Kind: Int]) -> StreamEvent
 
@@ -42,6 +44,8 @@ final class EventClient: @unchecked Sendable {
     private func write(_ event: StreamEvent) { write(event.encoded(for: request.transport)) }
 
     private func write(_ bytes: [UInt8]) {
+        isDismissed = isDismissed || !request.isAllowed()
+        guard !isDismissed else { return }
         writtenAt = scheduler.now
         stream.write(bytes)
     }
@@ -54,6 +58,7 @@ final class EventClient: @unchecked Sendable {
 
     /// Proxies cut what is silent for a minute, or less; and a client that has vanished is noticed by what it does not confirm.
     func stayAwake(after silence: Duration) {
+        guard !isDismissed, request.isAllowed() else { return end() }
         guard scheduler.now - writtenAt >= silence, !stream.isBehind else { return }
         write(request.transport.sign)
     }

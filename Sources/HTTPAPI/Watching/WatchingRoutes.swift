@@ -1,11 +1,12 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusViews
 import ApusWebServer
 import HTTPTypes
 import Synchronization
 
 /// What a client of the event stream wants to hear.
-struct EventRequest: Hashable, Sendable {
+struct EventRequest: Sendable {
     var wantsSamples = true
     var wantsChanges = true
     /// Those that it follows.
@@ -13,12 +14,14 @@ struct EventRequest: Hashable, Sendable {
     /// The last event that it has, of this node or another.
     var after: String?
     var transport = StreamEvent.Transport.eventStream
+    /// Whether its token still holds: asked before each event.
+    var isAllowed: @Sendable () -> Bool = { true }
 }
 
 extension Route {
     static let watching: [Route] = [
         Route(
-            method: .get, path: "/api/events",
+            method: .get, path: "/api/events", scope: .watch,
             operation: Operation(
                 id: "watch",
                 summary:
@@ -41,7 +44,7 @@ extension Route {
                 problems: [.invalidInput, .notFound, .upgradeRequired, .unavailable]),
             handler: { try await $0.watch($1) }),
         Route(
-            method: .get, path: "/api/history",
+            method: .get, path: "/api/history", scope: .watch,
             operation: Operation(
                 id: "getHistory", summary: "What the nodes did in each of the last seconds, as they remember it.",
                 parameters: [
@@ -71,6 +74,9 @@ extension API {
             wish.tasks = try await followed(list)
             (wish.wantsSamples, wish.wantsChanges) = (false, false)
         }
+        wish.isAllowed = { [gate, caller, scope = wish.tasks.isEmpty ? Scope.watch : .task] in
+            gate?.objection(to: caller, scope) == nil
+        }
         if let topics = parameters["topics"] {
             let named = Set(topics.split(separator: ",").map(String.init))
             guard !named.isEmpty, named.isSubset(of: ["cluster", "samples"]) else {
@@ -86,10 +92,15 @@ extension API {
         }
         if let key = try WebSocketUpgrade.key(of: request.request.head) {
             wish.transport = .webSocket
-            return WebSocketUpgrade.response(to: key) { [wish] stream in
+            var response = WebSocketUpgrade.response(to: key) { [wish] stream in
                 Self.answerFrames(of: stream)
                 events.listen(stream, wish)
             }
+            // Browsers give up unless one of the protocols that they offer is taken.
+            if Caller.protocols(in: request.headers).contains(Caller.webSocketProtocol[...]) {
+                response.headers[.secWebSocketProtocol] = Caller.webSocketProtocol
+            }
+            return response
         }
         return Response(
             status: .ok,
@@ -99,6 +110,9 @@ extension API {
     }
 
     private func followed(_ list: String) async throws -> [TaskID] {
+        if let token = caller?.token, token.scopes.implied.isDisjoint(with: Scope.task.holders) {
+            throw Problem.withoutScope(token, .task)
+        }
         let names = list.split(separator: ",", omittingEmptySubsequences: false)
         guard names.count <= Limits.followedTasks else {
             throw Problem.invalid("?task", "must name at most \(Limits.followedTasks) tasks, got \(names.count)")
@@ -109,6 +123,7 @@ extension API {
                 throw Problem.invalid("?task", "must be ids of tasks (UUIDs), got \(quoted(name))")
             }
             if case .unknown = await service.task(id, wait: nil) { throw unknownTask(id) }
+            try await requireWithinPatterns(id)
             if !ids.contains(id) { ids.append(id) }
         }
         return ids

@@ -8,7 +8,7 @@ import HTTPTypes
 extension Route {
     static let leases: [Route] = [
         Route(
-            method: .post, path: "/api/leases",
+            method: .post, path: "/api/leases", scope: .work, patterns: .own,
             operation: Operation(
                 id: "lease",
                 summary:
@@ -26,7 +26,7 @@ extension Route {
                 ]),
             handler: { try await $0.lease($1) }),
         Route(
-            method: .post, path: "/api/leases/outcomes",
+            method: .post, path: "/api/leases/outcomes", scope: .work, patterns: .own,
             operation: Operation(
                 id: "endLeases", summary: "How attempts of a worker have ended, many at once.", body: "LeaseOutcomes",
                 answers: [
@@ -43,7 +43,7 @@ extension Route {
         end("release", "The attempt was not begun, or is to begin anew: no retry is used.", body: nil) { _ in .released
         },
         Route(
-            method: .post, path: "/api/leases/{lease}/extend",
+            method: .post, path: "/api/leases/{lease}/extend", scope: .work, patterns: .lease,
             operation: Operation(
                 id: "extendLease", summary: "Says how long nobody may hear of the worker from now on.",
                 parameters: [.lease], body: "LeaseExtension",
@@ -54,7 +54,7 @@ extension Route {
                 ]),
             handler: { try await $0.extendLease($1) }),
         Route(
-            method: .post, path: "/api/leases/{lease}/progress",
+            method: .post, path: "/api/leases/{lease}/progress", scope: .work, patterns: .lease,
             operation: Operation(
                 id: "noteProgress",
                 summary:
@@ -75,7 +75,7 @@ extension Route {
         _ outcome: @escaping @Sendable ([UInt8]) throws(Problem) -> LeaseOutcome
     ) -> Route {
         Route(
-            method: .post, path: "/api/leases/{lease}/\(verb)",
+            method: .post, path: "/api/leases/{lease}/\(verb)", scope: .work, patterns: .lease,
             operation: Operation(
                 id: "\(verb)Lease", summary: summary, parameters: [.lease], body: body,
                 isBodyOptional: verb == "complete",
@@ -110,6 +110,8 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         var (wish, outcomes) = try LeaseParser.request(request.body)
         wish.card = try WorkerCard(of: request.headers)
+        try requireWithinPatterns(wish)
+        try await requireWithinPatterns(outcomes.map(\.lease))
         var settled = outcomes.isEmpty ? (verdicts: [], tasks: []) : await service.settle(outcomes, asking: wish)
         if request.client.hasLeft, !settled.tasks.isEmpty {
             // Nobody would get them: others need not wait until their leases end.
@@ -126,6 +128,11 @@ extension API {
             : .tasks(settled.tasks, stopped: [])
         switch answer {
         case .tasks(let tasks, let stopped):
+            if let problem = objection(to: .work) {
+                _ = await service.settle(tasks.map { ($0.lease, .released) })
+                throw problem
+            }
+            if confined != nil { gate?.handedOut.note(tasks) }
             let size = tasks.reduce(512) { $0 + 1024 + $1.spec.payload.count }
             return json(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reserving: size)
         case .tooManyTypes: throw Problem.tooManyTypes
@@ -151,6 +158,7 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         let outcomes = try LeaseParser.outcomes(request.body)
+        try await requireWithinPatterns(outcomes.map(\.lease))
         let verdicts = documents(await service.settle(outcomes), on: outcomes)
         return json(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
     }

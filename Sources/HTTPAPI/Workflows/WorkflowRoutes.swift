@@ -8,7 +8,7 @@ import HTTPTypes
 extension Route {
     static let workflows: [Route] = [
         Route(
-            method: .post, path: "/api/workflows",
+            method: .post, path: "/api/workflows", scope: .submit,
             operation: Operation(
                 id: "submitWorkflow", summary: "Submits tasks that depend on each other: all are accepted, or none.",
                 parameters: [.idempotencyKey, .traceParent, .declared], body: "Workflow",
@@ -27,7 +27,7 @@ extension Route {
                 ]),
             handler: { try await $0.submitWorkflow($1) }),
         Route(
-            method: .get, path: "/api/workflows",
+            method: .get, path: "/api/workflows", scope: .read,
             operation: Operation(
                 id: "listWorkflows", summary: "Workflows of the whole cluster, newest first.",
                 parameters: Operation.Parameter.page(of: "Workflows"),
@@ -35,7 +35,7 @@ extension Route {
                 problems: [.invalidInput]),
             handler: { try await $0.workflows($1) }),
         Route(
-            method: .get, path: "/api/workflows/{id}",
+            method: .get, path: "/api/workflows/{id}", scope: .task,
             operation: Operation(
                 id: "getWorkflow", summary: "The graph of a workflow, with the state of every task.",
                 parameters: [.workflow],
@@ -43,7 +43,7 @@ extension Route {
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.workflow($1) }),
         Route(
-            method: .post, path: "/api/workflows/{id}/tasks",
+            method: .post, path: "/api/workflows/{id}/tasks", scope: .submit,
             operation: Operation(
                 id: "extendWorkflow",
                 summary:
@@ -56,7 +56,7 @@ extension Route {
                 ]),
             handler: { try await $0.extendWorkflow($1) }),
         Route(
-            method: .delete, path: "/api/workflows/{id}",
+            method: .delete, path: "/api/workflows/{id}", scope: .submit,
             operation: Operation(
                 id: "cancelWorkflow",
                 summary: "Cancels what has not begun. What runs goes on; what has completed is compensated.",
@@ -80,6 +80,7 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         var draft = try WorkflowParser.parse(request.body, now: clock(), key: key, settings: service.settings)
         TraceParent(of: request.headers)?.mark(&draft)
+        caller?.mark(&draft)
         try await declareTypes(of: request)
         switch await service.submit(draft) {
         case .accepted(let accepted):
@@ -139,6 +140,7 @@ extension API {
         let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.workflow(id).refs }
         var draft = try WorkflowParser.parse(request.body, now: clock(), settings: service.settings, known: known)
         TraceParent(of: request.headers)?.mark(&draft)
+        caller?.mark(&draft)
         try await declareTypes(of: request)
         var all = known
         // Also if none is new: what is there may not be committed, and is once this is answered.

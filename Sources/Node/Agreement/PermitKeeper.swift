@@ -120,6 +120,7 @@ final class PermitKeeper: @unchecked Sendable {
     private func reconsider() {
         let end = permit.expiresAt
         gate.open(until: isDraining ? nil : end)
+        node.permit.open(until: end)
         let isValid = isValid
         if let end, isValid { expiry.set(for: end, after: end - clock) { [self] in reconsider() } }
         guard isValid != wasValid else { return }

@@ -39,7 +39,12 @@ extension NodeService {
         guard let view = node.view else {
             return .unavailable(await unreadiness() ?? "\(node.name) is a member of no cluster yet")
         }
-        if view.settings.apps.isEmpty, let outcome = await refusalOfOthers(view) { return outcome }
+        switch view.settings.apps.isEmpty ? await hindrance(to: Limits.vocabularyOfApps, in: view) : nil {
+        case nil: break
+        case .tooOld(let name): return .tooOld(name)
+        case .silent(let name):
+            return .unavailable("\(name) does not answer, and has to be asked whether it can read what apps declare")
+        }
         guard !isTrial else {
             do throws(SettingsRefusal) {
                 let next = try view.settings.applying(operation, in: view.number &+ 1)
@@ -55,23 +60,4 @@ extension NodeService {
         case .unconfirmed(let reason): return .unconfirmed(reason)
         }
     }
-
-    /// A view with apps can be read by this version and later ones only. Once there is one, nobody else can be a member.
-    private func refusalOfOthers(_ view: View) async -> AppOutcome? {
-        let answers = await everybody(within: Limits.vocabularyPatience).answers
-        for name in view.members.map(\.id.name).sorted() {
-            guard let status = answers[name] else {
-                return .unavailable(
-                    "\(name) does not answer, and has to be asked whether it can read what apps declare")
-            }
-            if status.vocabulary < Limits.vocabulary { return .tooOld(name) }
-        }
-        return nil
-    }
-}
-
-extension Limits {
-    /// Which settings a node can read beyond those of its first versions. 1: apps.
-    static let vocabulary: UInt64 = 1
-    fileprivate static let vocabularyPatience = Duration.seconds(2)
 }

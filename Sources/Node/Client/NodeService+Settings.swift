@@ -31,6 +31,16 @@ extension NodeService {
             )
     }
 
+    /// Asks all members whether they can read settings of a new kind. Once a view has some, nobody else can be a member.
+    func hindrance(to vocabulary: UInt64, in view: View) async -> Hindrance? {
+        let answers = await everybody(within: Limits.vocabularyPatience).answers
+        for name in view.members.map(\.id.name).sorted() {
+            guard let status = answers[name] else { return .silent(name) }
+            if status.vocabulary < vocabulary { return .tooOld(name) }
+        }
+        return nil
+    }
+
     /// Waits until nobody goes by an earlier view.
     private func isInForce(_ view: View) async -> Bool {
         let began = node.now
@@ -51,4 +61,12 @@ extension NodeService {
             await sleep(Limits.changeInterval)
         }
     }
+}
+
+extension Limits {
+    /// Which settings a node can read beyond those of its first versions: all up to this number.
+    static let vocabulary = vocabularyOfTokens
+    static let vocabularyOfApps: UInt64 = 1
+    static let vocabularyOfTokens: UInt64 = 2
+    fileprivate static let vocabularyPatience = Duration.seconds(2)
 }

@@ -23,6 +23,7 @@ struct Concern: Equatable, Sendable {
         case hangingWorkers = "hanging_workers"
         case sharedWorkerName = "shared_worker_name"
         case unservedType = "unserved_type"
+        case expiringToken = "expiring_token"
         case repeatedErrors = "repeated_errors"
 
         /// Whoever reports makes this sentence for all nodes together, out of their figures.
@@ -54,7 +55,7 @@ extension OwnedQueue {
             (.unreadLog, [node.configuration.logLoss?().complaint(of: node.name)]),
             (.registry, [registry.map { "the registry cannot be used: \($0)" }]),
             (.hangingWorkers, workers.hanging), (.sharedWorkerName, workers.shared),
-            (.unservedType, unservedTypes),
+            (.unservedType, unservedTypes), (.expiringToken, expiringTokens),
             (.repeatedErrors, node.ignored.complaints(at: node.now).map { "\(node.name): \($0)" }),
         ]
         return found.flatMap { kind, texts in texts.compactMap(\.self).map { Concern(kind: kind, text: $0) } }

@@ -11,7 +11,7 @@ extension OwnedQueue {
             TableFigure(
                 "queues_with_metrics", entries: meter.queues.count - 1, limit: node.configuration.metricsQueues),
             refusals.figure(at: node.now), node.attendance.figure(at: node.now), actors.membership.onLoop { $0.figure },
-            node.results.figure,
+            node.results.figure, node.tokenless.figure(at: node.now),
         ]
         let others = actors.desk.onLoop { $0.figures } + node.tables + tablesOfCluster
         return (own + others).sorted { $0.name < $1.name }
@@ -33,6 +33,9 @@ extension OwnedQueue {
             TableFigure(
                 "subscriptions", entries: settings.subscriptions.count, limit: Limits.subscriptions,
                 cure: "DELETE /api/subscriptions/NAME removes one"),
+            TableFigure(
+                "tokens", entries: settings.tokens.count { !$0.hasExpired(at: node.timestamp) }, limit: Limits.tokens,
+                cure: "`apus token revoke NAME` removes one"),
             TableFigure(
                 "task_type_settings", entries: settings.types.count, limit: Limits.configuredTypes,
                 cure: "take back those of types that are not in use (PATCH /api/task-types/NAME)"),

@@ -14,6 +14,10 @@ public struct ClusterSettings: Hashable, Sendable {
     public var types: [TypeSettings]
     /// Ascending by name: at most `Limits.apps`, and `Limits.appsBytes` in all.
     public var apps: [AppSettings]
+    /// Of clients, ascending by name: at most `Limits.tokens`, and `Limits.tokensBytes` in all.
+    public var tokens: [TokenSettings] = []
+    /// Nodes that listen beyond their machine answer nobody without a token.
+    public var requiresTokens = false
     /// The changes that led here, the newest last: at most `Limits.appliedChanges`. A node that asked for one sees by it what
     /// became of it.
     public var applied: [AppliedChange]

@@ -18,6 +18,10 @@ public enum SettingsOperation: Hashable, Sendable {
     case app(AppDeclaration)
     /// By name; one that is not there is no error.
     case deleteApp(String)
+    case addToken(TokenSettings)
+    /// By name; one that is not there is no error.
+    case revokeToken(String)
+    case requireTokens(Bool)
 }
 
 /// A setting of a queue, and its new value; nil: as without the setting.
@@ -49,6 +53,10 @@ public enum SettingsRefusal: UInt8, Error, Hashable, Sendable, CaseIterable {
     case tooManyTypes = 13
     /// There are as many apps as may be, or they take as many bytes.
     case tooManyApps = 14
+    /// There are as many tokens as may be, or they take as many bytes.
+    case tooManyTokens = 15
+    /// A token of this name holds.
+    case tokenExists = 16
 }
 
 /// A node's request to carry out an operation in the next view.
@@ -108,6 +116,9 @@ extension ClusterSettings {
             try next.set(type)
         case .app(let declaration): try next.set(declaration, in: view)
         case .deleteApp(let name): try next.removeApp(name)
+        case .addToken(let token): try next.add(token)
+        case .revokeToken(let name): next.tokens.removeAll { $0.name == name }
+        case .requireTokens(let isRequired): next.requiresTokens = isRequired
         }
         do throws(ViewError) {
             try next.validate()
@@ -151,6 +162,7 @@ extension ClusterSettings {
         try validateSchedules()
         try validateTypes()
         try validateApps()
+        try validateTokens()
         guard applied.count <= Limits.appliedChanges else { throw .malformed("\(applied.count) changes of settings") }
     }
 }

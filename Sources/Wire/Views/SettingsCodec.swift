@@ -16,6 +16,13 @@ extension ByteWriter {
         field(1, value.types, unless: []) { writer, types in writer.array(types) { $0.typeSettings($1) } }
         // Who does not know them would make the next view without them.
         if !value.apps.isEmpty { field(2, isEssential: true) { $0.array(value.apps) { $0.appSettings($1) } } }
+        // Who skipped them would let everybody in.
+        if value.tellsOfTokens {
+            field(3, isEssential: true) { writer in
+                writer.bool(value.requiresTokens)
+                writer.array(value.tokens) { $0.tokenSettings($1) }
+            }
+        }
         endFields()
     }
 
@@ -97,6 +104,15 @@ extension ByteWriter {
         case .deleteApp(let name):
             uint8(14)
             string(name)
+        case .addToken(let token):
+            uint8(15)
+            tokenSettings(token)
+        case .revokeToken(let name):
+            uint8(16)
+            string(name)
+        case .requireTokens(let isRequired):
+            uint8(17)
+            bool(isRequired)
         }
     }
 
@@ -163,6 +179,11 @@ extension ByteReader {
             case 2:
                 settings.apps = try reader.array(upTo: Limits.apps, "apps") { (reader) throws(WireError) in
                     try reader.appSettings()
+                }
+            case 3:
+                settings.requiresTokens = try reader.bool()
+                settings.tokens = try reader.array(upTo: Limits.tokens, "tokens") { (reader) throws(WireError) in
+                    try reader.tokenSettings()
                 }
             default: return false
             }
@@ -247,6 +268,9 @@ extension ByteReader {
                 })
         case 13: .app(try appDeclaration())
         case 14: .deleteApp(try settingName("app"))
+        case 15: .addToken(try tokenSettings())
+        case 16: .revokeToken(try settingName("token"))
+        case 17: .requireTokens(try bool())
         default: throw .invalid("operation on the settings")
         }
     }

@@ -11,7 +11,8 @@ from apus import check, declare
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser("python -m apus", description="Runs functions for the tasks of an Apus cluster.")
+    parser = argparse.ArgumentParser("python -m apus", description="Runs functions for the tasks of an Apus cluster.",
+                                     epilog="A cluster that wants a token gets that of the environment variable APUS_TOKEN.")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     _add_worker(commands.add_parser("worker", help="run tasks, each in a process that can be ended", formatter_class=argparse.RawTextHelpFormatter))
     declare.add(commands.add_parser("declare", help="tell the cluster what the code says of its types, queues and schedules"))

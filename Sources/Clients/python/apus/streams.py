@@ -16,8 +16,8 @@ import apus
 class AsyncClient(apus._Steps):
     """Submits tasks, and gets their results, on event loops. It has the functions of `Client`, which says more of each."""
 
-    def __init__(self, *nodes: str, timeout: float = 30) -> None:
-        super().__init__(_AsyncNodes(nodes), timeout)
+    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+        super().__init__(_AsyncNodes(nodes, token), timeout)
 
     @classmethod
     def _over(cls, nodes: typing.Any) -> AsyncClient:

@@ -93,6 +93,13 @@ struct NodeVerb: AsyncParsableCommand {
 
     @Option(
         help: """
+            When clients need a token: `auto`, if the cluster requires them and this node listens beyond its machine; \
+            `required`, always. (default: auto)
+            """)
+    var tokens: String?
+
+    @Option(
+        help: """
             Which addresses the handlers `http` and of callbacks may connect to: `private`, all but those that are \
             link-local or tell machines of a cloud about themselves; `public`, no loopback and no private ones either; \
             `any`. (default: private)
@@ -154,7 +161,7 @@ struct NodeVerb: AsyncParsableCommand {
             .advertise: advertise,
             .data: data, .work: work,
             .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .sync: sync,
-            .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit,
+            .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
             .keepFiles: keepFiles, .metricsQueues: metricsQueues, .logLevel: logLevel, .logFormat: logFormat,
         ]

@@ -1,0 +1,67 @@
+import ApusPrimitives
+import ApusWebServer
+import Synchronization
+
+/// The requests of each token that wait for news: how many there are, and that they end when their token does.
+final class LongPolls: Sendable {
+    private struct Polls {
+        let caller: Caller
+        var clients: [ObjectIdentifier: ClientPresence] = [:]  // Bound: `Limits.longPollsOfToken`.
+    }
+
+    private struct State {
+        var byToken: [[UInt8]: Polls] = [:]  // Bound: connections.
+        var isWatched = false
+    }
+
+    private let state = Mutex(State())
+
+    /// - Parameter hasEnded: whether a token holds no more; asked now and then while anybody waits.
+    func enter(
+        _ client: ClientPresence, of caller: Caller, hasEnded: @escaping @Sendable (Caller) -> Bool
+    ) throws(Problem) {
+        let digest = caller.token.digest
+        let (hasRoom, isFirst) = state.withLock { state -> (Bool, Bool) in
+            guard state.byToken[digest]?.clients.count ?? 0 < Limits.longPollsOfToken else { return (false, false) }
+            state.byToken[digest, default: Polls(caller: caller)].clients[ObjectIdentifier(client)] = client
+            defer { state.isWatched = true }
+            return (true, !state.isWatched)
+        }
+        guard hasRoom else {
+            throw .tooMany(
+                "\(Limits.longPollsOfToken) requests of the token \(caller.token.name) wait at this node already: ask another one"
+            )
+        }
+        if isFirst { Task.detached { await self.watch(hasEnded) } }
+    }
+
+    func leave(_ client: ClientPresence, of caller: Caller) {
+        let digest = caller.token.digest
+        state.withLock { state in
+            state.byToken[digest]?.clients[ObjectIdentifier(client)] = nil
+            if state.byToken[digest]?.clients.isEmpty == true { state.byToken[digest] = nil }
+        }
+    }
+
+    /// Safety does not rest on this, since each answer is checked. It lets a worker's tasks go to others soon.
+    private func watch(_ hasEnded: @Sendable (Caller) -> Bool) async {
+        while true {
+            try? await Task.sleep(for: Limits.longPollWatch)  // Dropped: nobody cancels it.
+            let callers = state.withLock { state in
+                state.isWatched = !state.byToken.isEmpty
+                return state.byToken.values.map(\.caller)
+            }
+            guard !callers.isEmpty else { return }
+            for caller in callers where hasEnded(caller) {
+                let clients = state.withLock { $0.byToken[caller.token.digest]?.clients ?? [:] }
+                for client in clients.values { client.dismiss() }
+            }
+        }
+    }
+}
+
+extension Limits {
+    /// Requests of one token that wait at one node.
+    static let longPollsOfToken = 1000
+    fileprivate static let longPollWatch = Duration.milliseconds(250)
+}

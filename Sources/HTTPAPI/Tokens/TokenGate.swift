@@ -1,0 +1,186 @@
+public import ApusPrimitives
+public import ApusService
+import ApusViews
+import ApusWebServer
+import HTTPTypes
+import Synchronization
+
+/// Decides who may ask a node. One for all its addresses, and for any thread.
+///
+/// | the node listens | it wants a token |
+/// | --- | --- |
+/// | on loopback only | if it was told to |
+/// | elsewhere, too | also if the cluster requires them, or if it has a key and no view yet. From loopback as well: proxies come from there |
+///
+/// A token that is sent is checked even where none is wanted, unless the node knows no token at all.
+///
+/// A revocation is answered once every node has the view with it, or has no permit any more. So a node without a permit cannot
+/// tell whether a token holds. It answers only what `watch` allows then, and everything to the operator's token.
+public final class TokenGate: Sendable {
+    /// Counts by names within one second of the clock.
+    private struct Tally {
+        private var second: Int64 = 0
+        private var counts: [String: Int] = [:]  // Bound: the requests of one second.
+
+        /// - Returns: whether this one is within the limit.
+        mutating func count(_ name: String, upTo limit: Int, at now: Timestamp) -> Bool {
+            if now.milliseconds / 1000 != second { (second, counts) = (now.milliseconds / 1000, [:]) }
+            counts[name, default: 0] += 1
+            return counts[name, default: 0] <= limit
+        }
+    }
+
+    private struct State {
+        var roots: Set<[UInt8]> = []  // Bound: the keys of a node.
+        var requests = Tally()
+        var wrongTokens = Tally()
+        var refusals = Tally()
+    }
+
+    private let service: any ClusterService
+    private let isOnLoopback: Bool
+    private let isAlwaysRequired: Bool
+    private let clock: @Sendable () -> Timestamp
+    private let state = Mutex(State())
+    let polls = LongPolls()
+    let handedOut = HandedOut()
+
+    /// - Parameters:
+    ///   - addresses: all that the node listens at, those for other nodes included.
+    ///   - isAlwaysRequired: whatever the cluster says, and on loopback, too.
+    public convenience init(_ service: any ClusterService, addresses: [Address], isAlwaysRequired: Bool = false) {
+        self.init(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: wallClock)
+    }
+
+    init(
+        _ service: any ClusterService, addresses: [Address], isAlwaysRequired: Bool,
+        clock: @escaping @Sendable () -> Timestamp
+    ) {
+        self.service = service
+        isOnLoopback = addresses.allSatisfy { PageGuard.isLoopback($0.host) }
+        self.isAlwaysRequired = isAlwaysRequired
+        self.clock = clock
+    }
+
+    /// The operator's tokens, one for each cluster key that the node accepts. Those of before hold no more.
+    public func setRootTokens(_ tokens: [String]) {
+        let digests = Set(tokens.map { Caller.digest(of: $0) })
+        state.withLock { $0.roots = digests }
+    }
+
+    var hasRoot: Bool { state.withLock { !$0.roots.isEmpty } }
+
+    private var isRequired: Bool { isAlwaysRequired || !isOnLoopback && (service.tokenRules?.isRequired ?? hasRoot) }
+
+    // MARK: A request
+
+    /// - Returns: who asks; nil: somebody without a token, who needs none.
+    func admit(_ request: Request, to scope: Scope) throws(Problem) -> Caller? {
+        guard scope != .none else { return nil }
+        guard let text = Caller.token(in: request.headers), isRequired || knowsTokens(like: text) else {
+            guard !isRequired else { throw .withoutToken(at: service.nodeName) }
+            if !isOnLoopback, let host = request.client.host { service.noteTokenless(host) }
+            return nil
+        }
+        let digest = Caller.digest(of: text)
+        if state.withLock({ $0.roots.contains(digest) }) { return .root(digest) }
+        let isSure = service.knowsNewestSettings
+        let now = clock()
+        let known = service.tokenRules?.token(withDigest: digest)
+        if let known, !known.hasExpired(at: now) { return Caller(token: known) }
+        let isRoot = Caller.claimsRoot(text)
+        // It may be one that was added a moment ago.
+        if known == nil, !isSure, !isRoot, Caller.isWhole(text) { throw .unsure(service.nodeName) }
+        let host = request.client.host ?? ""
+        guard state.withLock({ $0.wrongTokens.count(host, upTo: Limits.wrongTokens, at: now) }) else {
+            throw .tooMany("more than \(Limits.wrongTokens) wrong tokens a second have come from this address")
+        }
+        if let known { throw .expired(known) }
+        guard Caller.isWhole(text) else { throw .unauthorized("this token is cut or mistyped: copy it again") }
+        throw .unauthorized(
+            isRoot
+                ? "this is the operator's token of a cluster key that \(service.nodeName) does not have"
+                : "this token was revoked, or is one of another cluster")
+    }
+
+    /// Who has a token for another cluster in his environment is not kept from one that has none.
+    private func knowsTokens(like text: Substring) -> Bool {
+        Caller.claimsRoot(text) ? hasRoot : service.tokenRules?.tokens.isEmpty == false
+    }
+
+    /// Whether he may ask a route of this scope now. It counts towards his rate.
+    func allow(_ caller: Caller, _ scope: Scope) throws(Problem) {
+        let token = caller.token
+        guard !token.scopes.implied.isDisjoint(with: scope.holders) else { throw .withoutScope(token, scope) }
+        if let problem = objection(to: caller, scope) { throw problem }
+        guard let rate = token.rate else { return }
+        let now = clock()
+        guard state.withLock({ $0.requests.count(token.name, upTo: Int(rate), at: now) }) else {
+            throw .tooMany("the token \(token.name) may ask each node \(rate) times a second")
+        }
+    }
+
+    /// Why somebody who was let in is told nothing more; nil: he still is. Asked again before each answer that took time.
+    func objection(to caller: Caller?, _ scope: Scope) -> Problem? {
+        guard scope != .none else { return nil }
+        guard let caller else { return isRequired ? .withoutToken(at: service.nodeName) : nil }
+        if let problem = end(of: caller) { return problem }
+        let isSafe = caller.isRoot || scope == .watch || scope == .any || service.knowsNewestSettings
+        return isSafe ? nil : .unsure(service.nodeName)
+    }
+
+    /// Why his token holds no more; nil: as far as this node knows, it does.
+    func end(of caller: Caller) -> Problem? {
+        let token = caller.token
+        let isKnown =
+            caller.isRoot
+            ? state.withLock { $0.roots.contains(token.digest) }
+            : service.tokenRules?.token(withDigest: token.digest) != nil
+        guard isKnown else { return .unauthorized("the token \(token.name) was revoked") }
+        return token.hasExpired(at: clock()) ? .expired(token) : nil
+    }
+
+    /// Whether one more refusal may be written into the log.
+    func mayTellOfRefusal() -> Bool {
+        let now = clock()
+        return state.withLock { $0.refusals.count("", upTo: Limits.auditedRefusals, at: now) }
+    }
+}
+
+extension Problem {
+    fileprivate static func unauthorized(_ detail: String) -> Problem {
+        Problem(.unauthorized, detail, headers: [.wwwAuthenticate: "Bearer realm=\"apus\""])
+    }
+
+    fileprivate static func withoutToken(at node: NodeName) -> Problem {
+        .unauthorized(
+            "\(node) wants a token, as Authorization: Bearer apus_...; the libraries and the command line take it from "
+                + "APUS_TOKEN, and `apus token add` makes one")
+    }
+
+    fileprivate static func expired(_ token: TokenSettings) -> Problem {
+        .unauthorized("the token \(token.name) has expired at \(token.expiresAt?.rfc3339 ?? "")")
+    }
+
+    fileprivate static func unsure(_ node: NodeName) -> Problem {
+        .unavailable(
+            "\(node) reaches no majority of the voters, so it cannot tell whether this token holds: ask another node. The "
+                + "operator's token, which is made of the cluster key, always does")
+    }
+
+    static func withoutScope(_ token: TokenSettings, _ scope: Scope) -> Problem {
+        Problem(
+            .forbidden,
+            "this takes the scope \(scope.text), and the token \(token.name) has \(token.scopes.names.joined(separator: ", "))"
+        )
+    }
+
+    static func tooMany(_ detail: String) -> Problem { Problem(.tooManyRequests, detail, headers: [.retryAfter: "1"]) }
+}
+
+extension Limits {
+    /// Wrong tokens in a second from one address that are told why.
+    static let wrongTokens = 10
+    /// Refusals in a second that the log tells of.
+    static let auditedRefusals = 10
+}

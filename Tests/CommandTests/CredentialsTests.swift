@@ -1,0 +1,34 @@
+import ApusSealing
+import HTTPTypes
+import Testing
+
+@testable import ApusCommand
+
+/// Which token the verbs send, and where to.
+@Suite struct CredentialsTests {
+    @Test(arguments: [
+        ("http://127.0.0.1:8000", true), ("http://localhost:8000", true), ("http://[::1]:8000", true),
+        ("https://queue.example.com", true), ("http://queue.example.com", false), ("http://192.0.2.77:8000", false),
+        ("http://127.example.com", false),
+    ])
+    func aTokenCrossesNoNetworkInPlain(node: String, isSent: Bool) throws {
+        let credentials = try Credentials(["APUS_TOKEN": "apus_a_b\n"])
+        var headers = HTTPFields()
+        credentials.sign(&headers, for: node)
+        #expect(headers[.authorization] == (isSent ? "Bearer apus_a_b" : nil))
+        if isSent {
+            try credentials.check([node])
+        } else {
+            #expect(throws: CommandFailure.self) { try credentials.check([node]) }
+        }
+        try Credentials(["APUS_TOKEN": "apus_a_b"], isInsecure: true).check([node])
+        try Credentials([:]).check([node])
+    }
+
+    @Test func theOperatorsTokenIsMadeOfTheKey() throws {
+        let key = Secret.word("apuskey_", Secret.random())
+        #expect(try Credentials(["APUS_CLUSTER_KEY": key]).token == ClusterKey(line: key).rootToken)
+        #expect(try Credentials(["APUS_CLUSTER_KEY": key, "APUS_TOKEN": "apus_a_b"]).token == "apus_a_b")
+        #expect(throws: CommandFailure.self) { try Credentials(["APUS_TOKEN": "Bearer apus_a_b"]) }
+    }
+}
