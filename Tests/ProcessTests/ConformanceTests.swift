@@ -1,3 +1,4 @@
+import ApusAPIModel
 import Foundation
 import Testing
 
@@ -23,6 +24,13 @@ extension ProcessTests {
             not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", "503", "504"]
             """
 
+        /// 404 is for a parameter that makes a path another one, and 503 for a node that is too busy to keep its permit.
+        private static let refusals = """
+            [checks]
+            positive_data_acceptance.enabled = false
+            not_a_server_error.expected-statuses = ["403", "404", "503"]
+            """
+
         /// The same requests every time, however quick the machine is; a thorough run tries others.
         private static let seed = isThorough ? Int.random(in: 1...1_000_000) : 1
 
@@ -34,6 +42,8 @@ extension ProcessTests {
             defer { try? FileManager.default.removeItem(atPath: folder) }
             let settings = folder + "/schemathesis.toml"
             try Self.configuration.write(toFile: settings, atomically: true, encoding: .utf8)
+            let refusing = folder + "/refusing.toml"
+            try Self.refusals.write(toFile: refusing, atomically: true, encoding: .utf8)
 
             try await LocalCluster.run { cluster in
                 let document = cluster.nodes[0].url + "/openapi.json"
@@ -46,6 +56,20 @@ extension ProcessTests {
                     ], in: folder)
                 #expect(validation.code == 0, "\(validation.output.suffix(4000))")
                 #expect(validation.output.contains("valid"))
+
+                // With a token that only reads, every change is refused as the document says, those that end nodes included.
+                let token = try await cluster.nodes[0].send(.post, "/api/tokens/reader", body: #"{"scopes": ["read"]}"#)
+                    .document(as: NewTokenDocument.self).token
+                let refusals = try await run(
+                    python,
+                    [
+                        "-m", "schemathesis.cli", "--config-file", refusing, "run", document, "--exclude-method", "GET",
+                        "--header", "Authorization: Bearer \(token)", "--phases", "fuzzing", "--mode", "positive",
+                        "--max-examples", "2", "--no-color", "--generation-database", "none", "--warnings", "off",
+                        "--seed",
+                        String(Self.seed),
+                    ], in: folder)
+                #expect(refusals.code == 0, "\(refusals.output.suffix(8000))")
 
                 // Requests go to another node than the document came from.
                 let conformance = try await run(

@@ -1,6 +1,8 @@
+import ApusNodeCore
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusViews
 
 /// Judges what clients are told, at once.
 ///
@@ -61,6 +63,7 @@ final class AnswerChecker: @unchecked Sendable {
         case .recall(let customer, let outcome, _, let asked):
             CancelAllChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
                 .violation(after: outcome, isExcused: isExcused)
+        case .revoked(let digest): judgeRevocation(of: digest)
         case .list(let customer, let page, let node, let asked):
             ListChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
                 .violation(after: page, by: node, isExcused: isExcused)
@@ -376,5 +379,17 @@ final class AnswerChecker: @unchecked Sendable {
     func isHandedOver(_ id: TaskID) -> Bool {
         if inspector.history(of: id)?.isForgotten == true || inspector.isForgotten(id) { return true }
         return inspector.ledger(of: id).map { stage.view?.ledger($0) == nil } ?? false
+    }
+}
+
+extension AnswerChecker {
+    /// No node that has a permit may still have the token. With every copy of something the settings may have been lost as well.
+    private func judgeRevocation(of digest: [UInt8]) -> Violation? {
+        let taker = world.nodes.firstIndex { node in
+            node.look { $0.service.knowsNewestSettings && $0.service.tokenRules?.token(withDigest: digest) != nil }
+                == true
+        }
+        guard let taker, stage.lastExcuse == nil else { return nil }
+        return Violation(.revokedToken, "node \(taker) has a permit, and a token that was revoked", at: world.now)
     }
 }

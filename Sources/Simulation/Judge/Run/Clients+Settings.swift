@@ -20,6 +20,7 @@ extension Clients {
                 ? .rate(UInt32(draw.logarithmic(10_000...1_000_000))) : .concurrency(UInt32(draw.logarithmic(1...5)))
             let end = Duration.milliseconds(Int64(draw.logarithmic(2000...60_000)))
             change(queue, field, to: isRate ? .rate(nil) : .concurrency(nil), after: end, at: operation.node)
+        case _ where operation.salt % 4 == 0: revokeToken(operation)
         default:
             let field: QueueField =
                 switch Int.random(in: 0..<5, using: &draw) {
@@ -31,6 +32,28 @@ extension Clients {
                 default: .maxRetries(draw.chance(50) ? nil : 1)
                 }
             change(queue, field, at: operation.node) {}
+        }
+    }
+
+    /// Adds a token, and revokes it at the next node. Once that is answered, no node with a permit may have it.
+    private func revokeToken(_ operation: Operation) {
+        let (node, next) = (operation.node, (operation.node + 1) % world.nodes.count)
+        let digest = (0..<Limits.tokenDigestBytes).map { UInt8(truncatingIfNeeded: operation.salt >> (2 * $0)) }
+        let token = TokenSettings(
+            name: "t\(operation.salt)", digest: digest, scopes: .read, createdAt: Timestamp(milliseconds: 0))
+        guard isReachable(node) else { return }
+        counters.settings += 1
+        call("a new token", at: node) {
+            await $0.change(.addToken(token))
+        } _: { [self] outcome in
+            guard case .done? = outcome, isReachable(next) else { return }
+            call("a revocation", at: next) {
+                await $0.change(.revokeToken(token.name))
+            } _: { [self] outcome in
+                guard case .done? = outcome else { return }
+                counters.settingsDone += 1
+                report(.revoked(token.digest))
+            }
         }
     }
 

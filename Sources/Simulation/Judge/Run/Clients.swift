@@ -83,6 +83,8 @@ final class Clients: @unchecked Sendable {
         case recall(String, CancelAllOutcome, by: Int, asked: Instant)
         /// All tasks of this customer.
         case list(String, TaskPage, by: Int, asked: Instant)
+        /// The revocation of the token with this digest was answered.
+        case revoked([UInt8])
         case story(TaskID, Result<TaskStory, Untold>, by: Int, asked: Instant)
         case workflow(TaskID, Result<WorkflowSnapshot, Untold>, by: Int, asked: Instant)
         /// Tasks were added to a workflow.

@@ -1,0 +1,93 @@
+"""The page at a node that wants a token."""
+
+import json
+import os
+import socket
+import subprocess
+import urllib.request
+
+import pytest
+from conftest import BINARY, until
+
+
+class Guarded:
+    """One node that was given an operator's token, and started again to want one."""
+
+    def __init__(self, folder):
+        with socket.socket() as http, socket.socket() as peer:
+            for taken in (http, peer):
+                taken.bind(("127.0.0.1", 0))
+            places = [f"127.0.0.1:{taken.getsockname()[1]}" for taken in (http, peer)]
+        self.url = f"http://{places[0]}"
+        self.command = [BINARY, "node", "--http", places[0], "--peer", places[1], "--data", folder / "data", "--log-level", "error"]
+        self.token = ""
+
+    def start(self, *options):
+        self.process = subprocess.Popen([*self.command, *options])
+        until(self.is_ready, "the node is ready")
+
+    def is_ready(self):
+        try:
+            with urllib.request.urlopen(f"{self.url}/readyz", timeout=5) as answer:
+                return json.load(answer)
+        except OSError:
+            return None
+
+    def verb(self, *words):
+        environment = {**os.environ, "APUS_URL": self.url, "APUS_TOKEN": self.token}
+        return subprocess.run([BINARY, "token", *words], env=environment, capture_output=True, text=True, timeout=60, check=True).stdout.strip()
+
+    def end(self):
+        self.process.kill()
+        self.process.wait()
+
+
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory):
+    node = Guarded(tmp_path_factory.mktemp("guarded"))
+    try:
+        node.start()
+        node.token = node.verb("add", "operator", "--scopes", "admin")
+        node.end()
+        node.start("--tokens", "required")
+        yield node
+    finally:
+        node.end()
+
+
+def sign_in(page, token):
+    field = page.find(".login input")[0]
+    field.clear()
+    field.send_keys(token + "\n")
+
+
+def test_it_asks_for_a_token_and_again_when_that_is_revoked(guarded, page):
+    page.driver.get(guarded.url)
+    until(lambda: "wants a token" in page.text(".login"), "the page asks")
+    token = guarded.verb("add", "ada", "--scopes", "read")
+    blind = guarded.verb("add", "shop", "--scopes", "submit")
+    for wrong, reason in [("secret", "begins with apus_"), (token[:-1], "mistyped"), (blind, "may not look")]:
+        sign_in(page, wrong)
+        until(lambda reason=reason: reason in page.text(".login"), reason)
+    sign_in(page, token)
+    until(lambda: "listening to" in page.text(".source") and "Sign out ada" in page.text("#health"), "the page gets events")
+    assert not page.find("#submit")[0].is_displayed() and not page.driver.get_cookies()
+    guarded.verb("revoke", "ada")
+    until(lambda: "revoked" in page.text(".login"), "the page asks again")
+    assert page.errors() == []
+
+
+@pytest.mark.parametrize("has_websockets", [True, False])
+def test_a_link_signs_in_and_leaves_the_address_bar(guarded, page, has_websockets):
+    # As behind a proxy that refuses them.
+    refused = "window.WebSocket = class { constructor() { setTimeout(() => this.onclose()); } close() {} };"
+    script = page.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": "" if has_websockets else refused})
+    try:
+        page.open(*guarded.verb("link").rsplit("/", 1))
+    finally:
+        page.driver.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", script)
+    assert "apus_" not in page.driver.current_url
+    until(lambda: "Sign out link-" in page.text("#health"), "it knows whose token it has")
+    page.script("[...document.querySelectorAll('#health button')].find(b => b.innerText.startsWith('Sign out')).click()")
+    until(lambda: "wants a token" in page.text(".login"), "the page asks")
+    assert page.errors() == []
