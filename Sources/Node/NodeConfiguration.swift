@@ -21,6 +21,8 @@ public struct NodeConfiguration: Sendable {
     /// Whom to ask for the cluster. The first one founds it, if there is no registry.
     public var seeds: [Seed]
     public var slots: Int
+    /// The slots run tasks of these queues only, `Limits.queuesOfWorker` at most; none: of all.
+    public var queues: [String] = []
     public var maxQueued: Int
     public var maxQueuedBytes: Int
     /// How many nodes hold each task; of the node that founds the cluster.
@@ -54,6 +56,8 @@ public struct NodeConfiguration: Sendable {
     public var fileAge: Duration?
     /// A type that no worker has served for so long is forgotten.
     public var typeMemory = Limits.workerTypeMemory
+    /// Milliseconds for which the firing of a schedule is known by its key.
+    public var firingMemory = Limits.firingMemory
     /// Nodes that have gone are forgotten after so long.
     public var memberMemory = Duration.seconds(86_400)
     /// Of all its loggers. Nil: the program that the node is in has loggers of its own.

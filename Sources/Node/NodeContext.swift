@@ -39,6 +39,8 @@ final class NodeContext: Sendable {
     let tokenless = TokenlessHosts()
     /// Open while this node has a permit, also when it drains.
     let permit = PermitWindow()
+    let intrusions = Intrusions()
+    let arrival = Arrival()
     let typeSearch = TypeSearch()
     let began: Instant
     let distances = Distances()
@@ -59,7 +61,7 @@ final class NodeContext: Sendable {
         var peers: [NodeName: NodeID] = [:]  // Bound: members.
         var stores: [NodeName: StoreID] = [:]  // Bound: members.
         /// A node that is away for less than a day is expected back, and its tasks are taken.
-        var taskTypes = Table<NodeName, (process: NodeID, types: Set<String>)>(
+        var taskTypes = Table<NodeName, (process: NodeID, types: Set<String>, queues: [String])>(
             "task_types_of_nodes", limit: 4 * Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         /// Of all of them.
         var typesOfOthers: Set<String> = []  // Bound: `taskTypes`.
@@ -203,9 +205,15 @@ final class NodeContext: Sendable {
             shared.taskTypes.value(of: id.name, at: now).flatMap { $0.process == id ? $0.types : nil }
         }
     }
-    func setTaskTypes(_ types: Set<String>, of id: NodeID) {
+    /// Of which queues a process has said that it runs tasks; none: of all.
+    func queues(of id: NodeID) -> [String] {
         shared.withLock { [now] shared in
-            shared.taskTypes.set(id.name, to: (id, types), at: now)
+            shared.taskTypes.value(of: id.name, at: now).flatMap { $0.process == id ? $0.queues : nil } ?? []
+        }
+    }
+    func setTaskTypes(_ types: Set<String>, in queues: [String], of id: NodeID) {
+        shared.withLock { [now] shared in
+            shared.taskTypes.set(id.name, to: (id, types, queues), at: now)
             shared.sumTypes(at: now)
         }
     }

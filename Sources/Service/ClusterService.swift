@@ -132,6 +132,8 @@ public protocol ClusterService: Sendable {
     func isLive() async -> Bool
     /// Nil if the node takes submissions, else why it does not.
     func unreadiness() async -> String?
+    /// Of a node that takes submissions: why no further node should be taken away after its start; nil: nothing is waited for.
+    func arrival() async -> String?
 
     /// What is missing, and what it would cost to go on without it; nil: this node knows of no cluster yet.
     func recovery() async -> RecoveryReport?

@@ -17,6 +17,8 @@ public struct LeaseRequest: Sendable, Hashable {
     /// Nil: it does not say what it has.
     public var holding: [WorkerLease]?
     public var card = WorkerCard()
+    /// A node asks for what it posts to endpoints. It does so all the time, so only a task that it gets shows that a type is served.
+    public var isForEndpoints = false
 
     public init(
         worker: NodeName, taskTypes: [String], queues: [String] = [], limit: Int = 1, wait: Duration = .zero,

@@ -164,6 +164,10 @@ package struct WorldSettings: Sendable {
     package var typeMemory = Limits.workerTypeMemory
     /// How long nodes are known that have gone.
     package var memberMemory = Duration.seconds(86_400)
+    /// Milliseconds for which the firing of a schedule is known by its key.
+    package var firingMemory = Limits.firingMemory
+    /// The queues that nodes take, by their indexes; the others take all.
+    package var queues: [Int: [String]] = [:]
     package var scrubInterval = Duration.seconds(30)
     package var links = LinkTuning()
     package var network = NetworkSettings()

@@ -118,6 +118,16 @@ struct NodeSettingsTests {
         #expect(problems(flags: [setting: text]).first?.hasSuffix("; did you mean \(hint)?") == true)
     }
 
+    @Test func aNodeTakesAllQueuesOrAHundred() throws {
+        func names(_ count: Int) -> String { (0..<count).map { "q\($0)" }.joined(separator: ",") }
+        #expect(try settings().queues == [])
+        #expect(try settings(flags: [.queues: "mail, reports"]).queues == ["mail", "reports"])
+        #expect(try settings(flags: [.queues: names(100)]).queues.count == 100)
+        #expect(
+            problems(flags: [.queues: names(101)]) == ["--queues names 101 queues: a node takes all, or 100 at most"])
+        #expect(problems(flags: [.queues: "mail,Big Jobs"]).first?.contains("names of queues") == true)
+    }
+
     @Test func whatHasToBeSafeIsSafeByDefault() throws {
         let settings = try settings()
         #expect(settings.sync == .always)

@@ -17,8 +17,10 @@ def test_who_vanishes_is_no_listener_any_more(network):
         """Who gets a place hears nothing after the beginning, and leaves again."""
         return node.ask("GET", stream, seconds=1)[0] == 503
 
+    # The last one is refused while `is_full` has its place, and has to come again.
+    listen = ["curl", "-sN", "--retry", "50", "--retry-delay", "1", "--max-time", "300", f"http://{node.machine.address}:8000{stream}"]
     for _ in range(100):
-        network.start(["curl", "-sN", "--max-time", "300", f"http://{node.machine.address}:8000{stream}"], guest.space, stdout=subprocess.DEVNULL)
+        network.start(listen, guest.space, stdout=subprocess.DEVNULL)
     until(is_full, "all places are taken")
     run("ip", "-n", guest.space, "link", "set", "eth0", "down")
     # The node hears nothing of them, says something after 15 s, and waits for 30.

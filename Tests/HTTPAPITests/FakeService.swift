@@ -39,6 +39,7 @@ final class FakeService: ClusterService {
         var history = ClusterHistory(nodes: [:], missing: [])
         var isLive = true
         var unreadiness: String?
+        var arrival: String?
         var recovery: ApusService.RecoveryReport? = Samples.recovery
         var recoveryOutcome = RecoveryOutcome.forced(viewNumber: 1_500_000, Samples.recovery)
         var givesUp: Bool?
@@ -330,6 +331,7 @@ final class FakeService: ClusterService {
     func metrics() async -> [Metric] { Samples.metrics }
     func isLive() async -> Bool { update { $0.isLive } }
     func unreadiness() async -> String? { update { $0.unreadiness } }
+    func arrival() async -> String? { update { $0.arrival } }
     func recovery() async -> ApusService.RecoveryReport? { update { $0.recovery } }
     func recover(givingUp: Bool) async -> RecoveryOutcome {
         update { state in

@@ -21,6 +21,8 @@ import Testing
     @Test func probesTellWhetherTheNodeIsFit() async throws {
         #expect(try await api(.get, "/livez").status == 200)
         #expect(try await api(.get, "/readyz").status == 200)
+        api.service.update { $0.arrival = "copies are being made" }
+        #expect(try await api(.get, "/readyz").problem().detail == "copies are being made")
         api.service.update { state in
             state.isLive = false
             state.unreadiness = "it drains"

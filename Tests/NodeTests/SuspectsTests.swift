@@ -36,6 +36,27 @@ import Testing
         }
     }
 
+    @Test func allIsSuspectUntilAllHaveToldWhatRanAtANodeThatEnded() throws {
+        let ids = try ["a", "b", "c", "d"].map { NodeID(name: try #require(NodeName($0)), generation: Generation(1)) }
+        let (ended, me, early, late) = (ids[0], ids[1], ids[2], ids[3])
+        let suspects = Suspects(in: nil, logger: Logger(label: "test"))
+        func isSuspect(after event: (inout Inquests) -> Void) -> Bool {
+            suspects.changeInquests(event)
+            return suspects.contains(Self.digest("any"))
+        }
+        #expect(!isSuspect { $0.heard(of: ended, from: early) }, "a link between two others may be all that is lost")
+        #expect(isSuspect { $0.lost(ended, awaiting: [me, early, late]) })
+        #expect(isSuspect { $0.heard(of: ended, from: me) })
+        #expect(!isSuspect { $0.heard(of: ended, from: late) })
+        #expect(!isSuspect { $0.lost(ended, awaiting: [me, early, late]) }, "that was its other link")
+
+        suspects.changeInquests { $0.forget(ended) }
+        #expect(isSuspect { $0.lost(ended, awaiting: [late]) })
+        #expect(!isSuspect { $0.lost(late, awaiting: []) }, "who has ended, too, tells nothing")
+        #expect(isSuspect { $0.lost(early, awaiting: [me]) })
+        #expect(!isSuspect { $0.forget(early) })
+    }
+
     @Test func severalThreadsBeginAtATime() throws {
         try Self.inFolder { folder in
             let page = try #require(try BegunPage(in: folder))

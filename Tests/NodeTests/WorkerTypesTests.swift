@@ -67,6 +67,12 @@ import Testing
         #expect(serve(["y"], at: 4).isEmpty)
     }
 
+    @Test func whoDoesNotRenewStillMakesATypeKnown() {
+        var types = WorkerTypes(Array("served 1000 a\ndeclared 1000 b\n".utf8))
+        let news = types.serve(["a", "b", "c"], at: Self.time(9000), renewingAfter: nil).news
+        #expect(news.map(\.name).sorted() == ["b", "c"] && types.entries["a"]?.at == Self.time(1))
+    }
+
     @Test func whatNobodyServesIsIdle() {
         var types = WorkerTypes()
         _ = types.serve(["a", "b", "c"], at: Self.time(0), renewingAfter: Self.age)

@@ -55,6 +55,34 @@ extension ProcessTests {
             return text.split(separator: "\n").compactMap { try? JSONDecoder().decode(Asked.self, from: Data($0.utf8)) }
         }
 
+        /// A node asks for the tasks of endpoints all the time, which says nothing about their types.
+        @Test func aTypeKeepsItsTimeUntilATaskIsPosted() async throws {
+            let secret = "whsec_\(Data(repeating: 7, count: 32).base64EncodedString())"
+            let options = LocalCluster.Options(nodes: 1, environment: ["APUS_CALLBACK_SECRETS": secret])
+            try await LocalCluster.run(options) { cluster in
+                let node = cluster.nodes[0]
+                func since(_ type: String) async throws -> String? {
+                    let body = try await node.send(.get, "/api/task-types").body
+                    let all = try JSONSerialization.jsonObject(with: Data(body)) as? [String: Any]
+                    let types = all?["task_types"] as? [[String: Any]]
+                    return types?.first { $0["name"] as? String == type }?["workers_since"] as? String
+                }
+                for type in ["quiet", "busy"] {
+                    let body = #"{"endpoint": "\#(node.url)/nowhere"}"#
+                    #expect(try await node.send(.patch, "/api/task-types/\(type)", body: body).status == 200)
+                }
+                #expect(try await node.terminate(within: .seconds(30)) == 0)
+                try "served 1700000000000 busy\nserved 1700000000000 quiet\n".write(
+                    toFile: node.data + "/task-types", atomically: true, encoding: .utf8)
+                try node.start()
+                try await cluster.awaitHealthy()
+                let stored = "2023-11-14T22:13:20.000Z"
+                _ = try await cluster.outcomes(of: [node.accept(#"{"task_type": "busy", "max_retries": 0}"#).id])
+                #expect(try await since("quiet") == stored)
+                #expect(try await since("busy").map { $0 > stored } == true)
+            }
+        }
+
         private func withApplication(_ body: (LocalCluster, Supervisor) async throws -> Void) async throws {
             let supervisor = try Supervisor()
             let secrets = supervisor.folder + "/secrets"

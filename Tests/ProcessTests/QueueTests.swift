@@ -8,6 +8,30 @@ import Testing
 extension ProcessTests {
     /// Settings of queues, set at one node, that hold at the others, and when one of them is gone.
     @Suite struct Queues {
+        @Test func aNodeRunsTheQueuesThatItIsToldAndAcceptsAll() async throws {
+            try await LocalCluster.run(.init(ofAll: ["--queues", "default"])) { cluster in
+                let mail = #"{"task_type": "sleep", "payload": {"milliseconds": 1}, "queue": "mail"}"#
+                let ids = try await cluster.nodes[0].submit(Array(repeating: mail, count: 30))
+                try await cluster.awaitStatus(
+                    at: cluster.nodes[1], saying: "tasks of the queue \"mail\" wait at node-1", "--queues")
+                let why = try await cluster.nodes[1].send(.get, "/api/tasks/\(ids[0])/why").body
+                #expect(String(decoding: why, as: UTF8.self).contains("no living node takes its queue"))
+
+                #expect(try await cluster.nodes[2].terminate(within: .seconds(30)) == 0)
+                let mailer = cluster.nodes[2].with(["--queues", "mail"])
+                try mailer.start()
+                let nodes = [cluster.nodes[0], cluster.nodes[1], mailer]
+                try await cluster.awaitHealthy(nodes)
+                let others = try await mailer.submit(30, "echo", "1")
+                #expect(try await cluster.outcomes(of: ids, from: nodes).allSatisfy { $0.worker == mailer.name })
+                #expect(
+                    try await cluster.outcomes(of: others, from: nodes).allSatisfy {
+                        $0.status == "completed" && $0.worker != mailer.name
+                    })
+                try await cluster.awaitStatus(at: mailer)
+            }
+        }
+
         private func set(_ node: TestNode, _ queue: String, _ body: String) async throws -> QueueSettingsDocument {
             let answer = try await node.send(.patch, "/api/queues/\(queue)", body: body)
             #expect(answer.status == 200, "\(answer.status)")

@@ -44,14 +44,14 @@ def free_port():
 class Node:
     """A cluster of one."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, binary=BINARY):
         self.folder = folder
         self.submitted = []
         for _ in range(5):
             self.url = f"http://127.0.0.1:{free_port()}"
             with open(folder / "log", "ab") as log:
                 self.process = subprocess.Popen(
-                    [BINARY, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", folder / "data",
+                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", folder / "data",
                      "--slots", "4"], stdout=log, stderr=log)
             # A port may have been taken meanwhile: then the node has ended.
             until(lambda: self.process.poll() is not None or self.is_ready(), "the node is ready")
@@ -113,9 +113,9 @@ class Node:
 class Program:
     """A process of a user, in a folder with a copy of the library. `beside`: with the modules that lie beside it."""
 
-    def __init__(self, folder, source, *arguments, python=sys.executable, beside=False):
+    def __init__(self, folder, source, *arguments, python=sys.executable, beside=False, library=LIBRARY):
         self.folder = folder
-        shutil.copy(LIBRARY, folder / "apus.py")
+        shutil.copy(library, folder / "apus.py")
         if beside:
             shutil.copytree(LIBRARY.with_suffix(""), folder / "apus", ignore=shutil.ignore_patterns("__pycache__"))
         (folder / "program.py").write_text(textwrap.dedent(source))

@@ -1,18 +1,55 @@
-"""Programs of earlier versions run unchanged."""
+"""Programs of earlier versions run unchanged: with the library of today and with theirs, at nodes of today and at theirs.
 
+Nodes of the last release take its program in `APUS_TEST_EARLIER_BINARY`. Its library comes out of the history of this repository.
+"""
+
+import os
 import pathlib
 import signal
+import subprocess
+
+import pytest
+from conftest import LIBRARY, PROJECT, Node
 
 PROGRAM = pathlib.Path(__file__).with_name("released.py").read_text()
+RELEASE = "1f272f2"
 
 
-def test_a_program_with_every_public_name(run):
-    program = run(PROGRAM)
+@pytest.fixture(scope="module")
+def earlier_node(tmp_path_factory):
+    if not (binary := os.environ.get("APUS_TEST_EARLIER_BINARY")):
+        pytest.skip("APUS_TEST_EARLIER_BINARY names no program")
+    made = Node(tmp_path_factory.mktemp("earlier"), os.path.abspath(binary))
+    yield made
+    made.end()
+
+
+@pytest.fixture(scope="module")
+def earlier_library(tmp_path_factory):
+    shown = subprocess.run(["git", "show", f"{RELEASE}:{LIBRARY.relative_to(PROJECT)}"], cwd=PROJECT, capture_output=True, check=False)
+    if shown.returncode != 0:
+        pytest.skip(f"this checkout lacks commit {RELEASE}")
+    file = tmp_path_factory.mktemp("earlier") / "apus.py"
+    file.write_bytes(shown.stdout)
+    return file
+
+
+@pytest.fixture(params=[("today", "node"), ("today", "earlier_node"), ("earlier", "node")], ids="-at-".join)
+def pair(request):
+    """A library, and the node that it asks."""
+    library, node = request.param
+    return LIBRARY if library == "today" else request.getfixturevalue("earlier_library"), request.getfixturevalue(node)
+
+
+def test_a_program_with_every_public_name(run, pair):
+    library, node = pair
+    program = run(PROGRAM, url=node.url, library=library)
     assert program.code() == 0 and "all of it works" in program.output, program.output
 
 
-def test_the_functions_of_a_module_as_a_program(run, node):
-    program = run(PROGRAM, "work")
+def test_the_functions_of_a_module_as_a_program(run, pair):
+    library, node = pair
+    program = run(PROGRAM, "work", url=node.url, library=library)
     task = node.submit("total", {"items": [{"name": "a", "price": 2}, {"name": "b"}]})
     assert node.ended(task)["result"] == 3
     assert node.ended(node.submit("nothing", queue="released"))["result"] is None
@@ -20,3 +57,44 @@ def test_the_functions_of_a_module_as_a_program(run, node):
     assert wrong["type"] == "invalid_payload" and "payload.items[0].name is missing" in wrong["message"]
     program.process.send_signal(signal.SIGTERM)
     assert program.code() == 0 and "work has returned" in program.output, program.output
+
+
+TYPED = """
+import asyncio, sys, apus
+
+@apus.task(timeout=30, max_retries=2, retry=apus.exponential(0.01))
+def add(a: int, b: int = 1) -> int:
+    apus.current.progress(0.5)
+    if apus.current.checkpoint is None:
+        apus.current.save("once")
+        raise OSError("again")
+    return a + b
+
+@apus.task(chunk=5, within=0.1)
+def double(rows: list[int]) -> list[int]:
+    return [2 * row for row in rows]
+
+async def later():
+    return await (await add.asubmit(5)).aresult()
+
+if sys.argv[2] == "work":
+    apus.work(sys.argv[1])
+else:
+    import os
+    os.environ["APUS_URL"] = sys.argv[1]
+    try:
+        print(add.submit(1, b=2).result(), asyncio.run(later()), [task.result() for task in apus.submit_many([double.call(n) for n in range(7)])])
+    except apus.Refused as refused:
+        print("refused:", refused)
+"""
+
+
+def test_typed_calls_at_an_earlier_node(run, earlier_node):
+    """That takes a type only once a worker has asked for it."""
+    early = run(TYPED, "call", url=earlier_node.url, beside=True)
+    assert early.code() == 0 and "refused:" in early.output and "worker" in early.output, early.output
+    run(TYPED, "work", url=earlier_node.url, beside=True)
+    earlier_node.ended(earlier_node.submit("add", {"a": 1}))
+    earlier_node.ended(earlier_node.submit("double", {"rows": 1}))
+    caller = run(TYPED, "call", url=earlier_node.url, beside=True)
+    assert caller.code() == 0 and "3 6 [0, 2, 4, 6, 8, 10, 12]" in caller.output, caller.output

@@ -134,6 +134,7 @@ struct NodeRunner {
             workDirectory: settings.work, seeds: seeds, slots: settings.slots, maxQueued: settings.maxQueued,
             maxQueuedBytes: settings.maxQueuedBytes, copies: UInt8(settings.copies), sync: settings.sync,
             onSplit: settings.onSplit)
+        configuration.queues = settings.queues
         configuration.logLevel = logLevel
         configuration.logLoss = { StandardError.shared.loss }
         configuration.whenEnded = traces?.take

@@ -13,6 +13,7 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case seeds
     case cluster
     case slots
+    case queues
     case sync
     case copies
     case maxQueued = "max-queued"

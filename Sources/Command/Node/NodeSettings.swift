@@ -3,6 +3,7 @@ import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
 import ApusRegistry
+import ApusService
 import ApusTaskHandlers
 import Glibc
 import Logging
@@ -35,6 +36,8 @@ struct NodeSettings: Equatable, Sendable {
     var cluster: String
     /// Tasks that run at a time: 1...1024. Twice the number of processors.
     var slots: Int
+    /// The slots run tasks of these queues only; none: of all.
+    var queues: [String]
     /// When a task counts as durable on this node's disk. `always`
     var sync: SyncPolicy
     /// How many nodes hold each task: 1...5. Counts at the node that founds the cluster. 2
@@ -102,6 +105,13 @@ extension NodeSettings {
         }
         let standardSlots = min(max(2 * processors, Limits.slots.lowerBound), Limits.slots.upperBound)
         slots = reader.number(.slots, standard: standardSlots, in: Limits.slots)
+        queues = reader.list(.queues, "names of queues (1 to 63 of a-z 0-9 . _ -, the first a letter or digit)") {
+            NodeName.isValid($0) ? $0 : nil
+        }
+        if queues.count > Limits.queuesOfWorker {
+            reader.complain(
+                "--queues names \(queues.count) queues: a node takes all, or \(Limits.queuesOfWorker) at most")
+        }
         sync = reader.sync()
         copies = reader.number(.copies, standard: 2, in: Self.copiesRange)
         onSplit = reader.word(.onSplit, standard: .survive)
@@ -154,6 +164,7 @@ extension NodeSettings {
             case .seeds: (setting, seeds.isEmpty ? "-" : seeds.map(\.description).joined(separator: ","))
             case .cluster: (setting, cluster)
             case .slots: (setting, String(slots))
+            case .queues: (setting, queues.isEmpty ? "-" : queues.joined(separator: ","))
             case .sync: (setting, sync.setting)
             case .copies: (setting, String(copies))
             case .maxQueued: (setting, String(maxQueued))

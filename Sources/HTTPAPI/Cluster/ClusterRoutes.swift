@@ -135,6 +135,7 @@ extension API {
     /// `GET /readyz`
     func ready(_ request: APIRequest) async throws -> Response {
         if let reason = await service.unreadiness() { throw Problem.unavailable(reason) }
+        if let reason = await service.arrival() { throw Problem.unavailable(reason) }
         return json(StatusDocument(status: "ready", node: service.nodeName.rawValue))
     }
 }

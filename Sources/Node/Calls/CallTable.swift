@@ -36,7 +36,7 @@ enum CallTable {
         // Owners, and nodes at which workers ask for tasks.
         Row(.visit), Row(.finish), Row(.note), Row(.expect), Row(.ready), Row(.types),
         // Large results.
-        Row(.keep), Row(.read), Row(.scrub), Row(.needed), Row(.doubt),
+        Row(.keep), Row(.read), Row(.scrub), Row(.needed), Row(.doubt), Row(.mending),
         // The cluster.
         Row(.status), Row(.order), Row(.schedules), Row(.pushPull), Row(.permit), Row(.installed), Row(.evidence),
         Row(.view), Row(.pulse), Row(.moments), Row(.detour), Row(.tokenless),

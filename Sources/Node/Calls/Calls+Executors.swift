@@ -11,11 +11,10 @@ extension Call {
         }
     }
 
-    /// The types of tasks that the node can run.
-    static var serves: Call<[String], Void> {
-        let types = Codec<[String]>.array(of: .typeName, upTo: Limits.servedTypes, "task types")
-        return .init(.serves, from: .anybody, types, .none, by: \.queue) { queue, types, executor in
-            queue.node.setTaskTypes(Set(types), of: executor)
+    /// What the node runs.
+    static var serves: Call<Repertoire, Void> {
+        .init(.serves, from: .anybody, .repertoire, .none, by: \.queue) { queue, repertoire, executor in
+            queue.node.setTaskTypes(Set(repertoire.types), in: repertoire.queues, of: executor)
             queue.turn()
         }
     }

@@ -94,11 +94,11 @@ extension Codec {
         return .init(
             { writer, types in
                 entries.write(&writer, types)
-                writer.declaredTypes(types.filter(\.isDeclared).map(\.name))
+                writer.trailingNames(types.filter(\.isDeclared).map(\.name))
             },
             { reader in
                 let types = try entries.read(&reader)
-                let declared = Set(try reader.declaredTypes(upTo: 2 * Limits.workerTypes))
+                let declared = Set(try reader.trailingNames(upTo: 2 * Limits.workerTypes, "declared types"))
                 return types.map { type in
                     var type = type
                     type.isDeclared = declared.contains(type.name)

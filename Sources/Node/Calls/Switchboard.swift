@@ -55,6 +55,7 @@ final class Switchboard: PeerDelegate {
             return node.logger.debug(
                 "message of one who is no member now refused", metadata: ["from": "\(peer)", "tag": "\(tag)"])
         }
+        if tag == .order { node.intrusions.refusedOrder(of: peer.name, at: node.now) }
         let count = untold.withLock { [now = node.now] untold -> Int? in
             untold.count += 1
             if let since = untold.since, now - since < Limits.refusalInterval { return nil }
@@ -75,8 +76,9 @@ final class Switchboard: PeerDelegate {
         node.logger.debug("link up", metadata: ["peer": "\(peer)", "version": "\(version)"])
         node.linkUp(peer)
         node.missingLinks.closed(to: peer.name)
+        node.suspects?.changeInquests { $0.forget(peer) }
         // First of all that it hears by this link: what it grants depends on it.
-        node.tell(.serves, actors.slots.taskTypes, to: peer)
+        node.tell(.serves, Repertoire(types: actors.slots.taskTypes, queues: node.configuration.takenQueues), to: peer)
         actors.desk.onLoop { $0.tellTypes(to: peer) }
         node.fence.linkUp()
         node.views.reconsider()
@@ -89,7 +91,9 @@ final class Switchboard: PeerDelegate {
         node.linkDown(peer, isLost: reason == .lost)
         node.missingLinks.opened(to: peer.name, reason, at: node.now)
         // Before anything else happens here: it may begin the same.
-        if reason != .goodbye, reason != .closed { node.suspectWork(of: peer) }
+        if reason != .goodbye, reason != .closed {
+            node.suspectWork(of: peer, isLost: reason == .lost)
+        }
         actors.queue.onLoop { $0.linkDown(peer) }
         actors.slots.onLoop { $0.peersChanged() }
         actors.membership.onLoop { $0.handle(.connectionLost(peer)) }
@@ -102,13 +106,17 @@ final class Switchboard: PeerDelegate {
 
     func peerEvent(_ event: PeerEvent) {
         switch event {
-        case .accepted, .acceptedEnded: node.logger.debug("link event", metadata: ["event": "\(event)"])
+        case .accepted: node.logger.debug("link event", metadata: ["event": "\(event)"])
+        case .acceptedEnded(let peer, let reason):
+            node.logger.debug("link event", metadata: ["event": "\(event)"])
+            if reason == .lost { node.suspectWork(of: peer, isLost: true, isInbound: true) }
         case .dialFailed(let peer, let reason):
             node.missingLinks.opened(to: peer.id.name, reason, at: node.now)
             node.logger.warning(
                 "a link cannot be made",
                 metadata: ["peer": "\(peer.id)", "address": "\(peer.address)", "reason": "\(reason.sentence)"])
         case .rejected(let address, let reason):
+            if reason == .overCapacity { node.intrusions.turnedAway(at: node.now) }
             node.ignore(
                 "a connection from \(address) is no link: \(reason.sentence)", at: .link, "nobody is served by it",
                 isComplaint: false)

@@ -172,6 +172,11 @@ extension NodeService {
             return Explanation(
                 reason: .noHandler, detail: "no node that answers has a handler for the type \"\(task.spec.type)\"")
         }
+        if node.queuesOfNodes?.contains(task.spec.queue) == false {
+            return Explanation(
+                reason: .noHandler,
+                detail: "no living node takes its queue \"\(task.spec.queue)\": start one with it in --queues")
+        }
         switch inspection.cause {
         case .behind(let count, let isMore):
             let number = "\(count)" + (isMore ? " or more" : "")

@@ -12,7 +12,7 @@ extension NodeService {
     func grant(_ request: LeaseRequest) async -> LeaseAnswer {
         if let reason = await unreadiness() { return .unavailable(reason) }
         var request = request
-        let known = await actors.desk.serves(request.taskTypes)
+        let known = await actors.desk.serves(request.taskTypes, renewing: !request.isForEndpoints)
         if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
         request.taskTypes = known
         guard let visitor = await actors.desk.enter(request.worker) else {
@@ -20,6 +20,9 @@ extension NodeService {
         }
         let answer = await lease(request, for: visitor)
         await actors.desk.leave(visitor)
+        if request.isForEndpoints, case .tasks(let tasks, _) = answer, !tasks.isEmpty {
+            _ = await actors.desk.serves(tasks.map(\.spec.type))
+        }
         return answer
     }
 

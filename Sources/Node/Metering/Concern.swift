@@ -3,7 +3,7 @@ import ApusPrimitives
 /// Something that a node knows to be wrong, for people: what it is, what it means, and what ends it.
 ///
 /// Each stands in `status`, in the log when it begins and ends, and in the metric `apus_concerns`, on which an alert rests. So a new
-/// kind needs only a line in `OwnedQueue.concerns`, and one in `Troubleshooting.md` of the manual, which a test compares.
+/// kind needs only a line in `OwnedQueue.findings`, and one in `Troubleshooting.md` of the manual, which a test compares.
 struct Concern: Equatable, Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case notReady = "not_ready"
@@ -23,6 +23,8 @@ struct Concern: Equatable, Sendable {
         case hangingWorkers = "hanging_workers"
         case sharedWorkerName = "shared_worker_name"
         case unservedType = "unserved_type"
+        case unservedQueue = "unserved_queue"
+        case strangers
         case expiringToken = "expiring_token"
         case repeatedErrors = "repeated_errors"
 
@@ -38,11 +40,17 @@ struct Concern: Equatable, Sendable {
 
 extension OwnedQueue {
     var concerns: [Concern] {
+        findings.flatMap { kind, texts in texts.compactMap(\.self).map { Concern(kind: kind, text: $0) } }
+            + plantedConcerns
+    }
+
+    /// Each kind, and what there is of it now.
+    var findings: [(Concern.Kind, [String?])] {
         let actors = node.colleagues
         let results = (full: node.results.complaints, short: node.results.copyComplaints())
         let registry = actors.registry.onLoop { $0.isConnected == false ? $0.problem ?? "it does not answer" : nil }
         let workers = workerComplaints
-        let found: [(Concern.Kind, [String?])] = [
+        return [
             (.notReady, [isDraining ? nil : unreadiness]), (.closedLedger, node.replicas.complaints),
             (.refusedCopy, complaints), (.fullTable, complaintsOfTables), (.missedSchedule, scheduleComplaints),
             (.missingLink, linkComplaints), (.fullResults, results.full), (.shortResults, results.short),
@@ -55,10 +63,10 @@ extension OwnedQueue {
             (.unreadLog, [node.configuration.logLoss?().complaint(of: node.name)]),
             (.registry, [registry.map { "the registry cannot be used: \($0)" }]),
             (.hangingWorkers, workers.hanging), (.sharedWorkerName, workers.shared),
-            (.unservedType, unservedTypes), (.expiringToken, expiringTokens),
+            (.unservedType, unservedTypes), (.unservedQueue, [unservedQueues]), (.strangers, [intrusionComplaint]),
+            (.expiringToken, expiringTokens),
             (.repeatedErrors, node.ignored.complaints(at: node.now).map { "\(node.name): \($0)" }),
         ]
-        return found.flatMap { kind, texts in texts.compactMap(\.self).map { Concern(kind: kind, text: $0) } }
     }
 
     /// To be called now and then: the log has what begins and ends, and nothing twice.

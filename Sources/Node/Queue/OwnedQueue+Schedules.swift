@@ -102,6 +102,7 @@ extension OwnedQueue {
         spec = spec.task(
             of: Firing(schedule: due.name, version: due.version, time: due.time),
             delay: jitter > late ? jitter - late : 0)
+        spec.idempotency?.window = node.configuration.firingMemory
         guard let id = owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
         else {
             return "no id could be made"

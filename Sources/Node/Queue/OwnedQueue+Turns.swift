@@ -122,7 +122,7 @@ extension OwnedQueue {
             let count = owner.grant(
                 to: request.thief, slots: Int(member.profile.slots), limit: limit,
                 minimumPriority: Priority(Int(request.minimumPriority)) ?? .low, bytes: Limits.grantBytes, at: node.now,
-                timestamp: node.timestamp, serves: types.contains)
+                timestamp: node.timestamp, queues: node.queues(of: request.thief), serves: types.contains)
             parking.served(count, left: owner.readyCount)
             if count == 0 {
                 // What is ready is not for this thief; its request waits for what comes.

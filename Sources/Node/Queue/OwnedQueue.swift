@@ -31,6 +31,8 @@ actor OwnedQueue {
     /// See `logConcerns`.
     var loggedConcerns: Set<Concern.Kind> = []  // Bound: kinds.
     var concernsDue: Instant?
+    /// For the test that follows each kind to where people look: the simulator cannot bring all of them about.
+    var plantedConcerns: [Concern] = []
 
     /// See `acceptMore`.
     var batches: Deque<Batch> = []
@@ -89,6 +91,7 @@ actor OwnedQueue {
         settings.maxKeyBytes = node.configuration.maxKeyBytes ?? settings.maxKeyBytes
         settings.retention = node.configuration.retention
         settings.taskTypes = taskTypes
+        settings.queues = node.configuration.takenQueues
         ownTypes = taskTypes
         owner = TaskOwner(me: node.identity, settings: settings, seed: seed)
         secrets = SeededGenerator(seed: seed ^ node.identity.generation.rawValue)

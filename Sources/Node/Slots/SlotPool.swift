@@ -201,6 +201,17 @@ actor SlotPool {
     }
 
     private func carryOut(_ effects: [LeaseEffect]) {
+        var mayEndProcess = false
+        for case .run(let assignment) in effects where !isOwn(assignment.ledger) {
+            begun.append(assignment.attempt)
+            if let owner = owner(of: assignment.ledger) { ranFor[owner, default: 0] += 1 }
+            mayEndProcess = mayEndProcess || isolableTypes.contains(assignment.spec.type)
+        }
+        if mayEndProcess, node.suspects != nil {
+            // Owners blame only what they know to have begun.
+            tellBegun()
+            node.transport.flush()
+        }
         for effect in effects {
             switch effect {
             case .run(let assignment): run(assignment)
@@ -214,10 +225,6 @@ actor SlotPool {
 
     private func run(_ assignment: Assignment) {
         let attempt = assignment.attempt
-        if !isOwn(attempt.ledger) {
-            begun.append(attempt)
-            if let owner = owner(of: attempt.ledger) { ranFor[owner, default: 0] += 1 }
-        }
         guard let handler = handlers[assignment.spec.type] else {
             #if PLANTED_BUGS
             if PlantedBug.isActive(.typesIgnored) {

@@ -281,17 +281,32 @@ final class ResultStore: @unchecked Sendable {
             })
     }
 
+    /// Nil: there is no view, or nothing has changed since nothing was missing.
+    private var unmended: Mended? {
+        let now = node.colleagues.queue.onLoop { queue in
+            queue.resultHolders.map {
+                Mended(members: $0, copies: queue.wantedCopies, changes: queue.owner.detachedChanges)
+            }
+        }
+        return now == mended ? nil : now
+    }
+
+    private func broken(_ now: Mended) -> [(id: ResultID, result: DetachedResult)] {
+        node.colleagues.queue.onLoop { $0.owner.detachedResults }.filter { item in
+            item.result.holders.count { now.members.has($0) } < min(now.copies, now.members.alive.count)
+        }
+    }
+
+    /// What `short` will be in the next round.
+    func countShort() -> Int {
+        unmended.map { now in broken(now).count { $0.result.holders.contains(where: now.members.has) } } ?? 0
+    }
+
     /// Only when something has changed among those who may keep results, or could not be mended before.
     private func mend() {
-        let (members, copies, changes) = node.colleagues.queue.onLoop { queue in
-            (queue.resultHolders, queue.wantedCopies, queue.owner.detachedChanges)
-        }
-        guard !isMending, let members else { return }
-        let now = Mended(members: members, copies: copies, changes: changes)
-        guard mended != now else { return }
-        let broken = node.colleagues.queue.onLoop { $0.owner.detachedResults }.filter { item in
-            item.result.holders.count { members.has($0) } < min(copies, members.alive.count)
-        }.sorted { $0.id < $1.id }
+        guard !isMending, let now = unmended else { return }
+        let (members, copies) = (now.members, now.copies)
+        let broken = broken(now).sorted { $0.id < $1.id }
         let without = broken.filter { !$0.result.holders.contains(where: members.has) }
         short = broken.count - without.count
         stranded = (without.count, Set(without.flatMap(\.result.holders)))

@@ -16,12 +16,16 @@ import Synchronization
 /// | the owner that comes after it | the interruptions of the task: `Assignment.isSuspect` |
 /// | those with a copy of a ledger, when their link to the node ends | the leases in it, of which they tell all others |
 ///
+/// Until these have told, all work is suspect: see `Inquests`.
+///
 /// A message that ended the process by a fault is refused from then on, until the program has another version.
 package final class Suspects: Sendable {
     private let page: BegunPage?
     private let known: Mutex<Set<UInt64>>
     /// Almost always: nobody takes the lock then.
     private let isEmpty: Atomic<Bool>
+    private let inquests = Mutex(Inquests())
+    private let isInquestOpen = Atomic(false)
 
     /// - Parameter folder: nil: what this process does is not written down.
     package init(in folder: String?, logger: Logger) {
@@ -45,7 +49,16 @@ package final class Suspects: Sendable {
     }
 
     func contains(_ digest: UInt64) -> Bool {
-        !isEmpty.load(ordering: .relaxed) && known.withLock { $0.contains(digest) }
+        // In this order: a testimony is added before it closes its inquest.
+        isInquestOpen.load(ordering: .acquiring)
+            || !isEmpty.load(ordering: .relaxed) && known.withLock { $0.contains(digest) }
+    }
+
+    func changeInquests(_ change: (inout Inquests) -> Void) {
+        inquests.withLock { inquests in
+            change(&inquests)
+            isInquestOpen.store(inquests.isOpen, ordering: .releasing)
+        }
     }
 
     func add(_ digests: [UInt64]) {

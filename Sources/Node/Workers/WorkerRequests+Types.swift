@@ -10,9 +10,10 @@ extension WorkerRequests {
 
     /// A worker serves them.
     ///
+    /// - Parameter renewing: false: those that were served before keep their time.
     /// - Returns: those that the cluster has room for.
-    func serves(_ names: [String]) -> [String] {
-        let (news, refused) = types.serve(names, at: node.timestamp, renewingAfter: typeUpkeep)
+    func serves(_ names: [String], renewing: Bool = true) -> [String] {
+        let (news, refused) = types.serve(names, at: node.timestamp, renewingAfter: renewing ? typeUpkeep : nil)
         note(news)
         // Its worker says them again with each request.
         if !refused.isEmpty, refused != refusedTypes {
@@ -113,9 +114,11 @@ extension WorkerRequests {
 }
 
 extension NodeService {
-    /// Whether a task of the type is open, or a schedule or a subscription makes such tasks; also if that cannot be found out now.
+    /// Whether a task of the type is open, it has an endpoint, or a schedule or a subscription makes such tasks; also if that cannot
+    /// be found out now.
     fileprivate func isInUse(_ type: String) async -> Bool {
         let settings = settings
+        if settings?.type(type).endpoint != nil { return true }
         let templates = (settings?.schedules.map(\.task) ?? []) + (settings?.subscriptions.map(\.task) ?? [])
         for template in templates {
             // Dropped: what cannot be read is kept.

@@ -40,15 +40,16 @@ struct WorkerTypes: Hashable, Sendable {
 
     /// What is known is served in any case.
     ///
-    /// - Parameter age: after this it is news again that a type is served.
+    /// - Parameter age: after this it is news again that a type is served; nil: never.
     /// - Returns: those that are news, and those that there is no room for.
     mutating func serve(
-        _ names: [String], at now: Timestamp, renewingAfter age: Duration
+        _ names: [String], at now: Timestamp, renewingAfter age: Duration?
     ) -> (news: [Entry], refused: [String]) {
         let unknown = Set(names).filter { entries[$0]?.isForgotten ?? true }.sorted()
         let room = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both count what is here.
         let old = Set(names).filter { name in
-            entries[name].map { !$0.isForgotten && ($0.isDeclared || now - $0.at > age) } ?? false
+            guard let entry = entries[name], !entry.isForgotten else { return false }
+            return entry.isDeclared || age.map { now - entry.at > $0 } ?? false
         }
         let news = unknown.prefix(room) + old.sorted()
         let rest = Array(unknown.dropFirst(room))

@@ -152,6 +152,8 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.inlineResultBytes = settings.inlineResultBytes
         configuration.typeMemory = settings.typeMemory
         configuration.memberMemory = settings.memberMemory
+        configuration.firingMemory = settings.firingMemory
+        configuration.queues = settings.queues[index] ?? []
         configuration.scrubInterval = settings.scrubInterval
         configuration.signsCallbacks = true
         configuration.tasksPerStep = settings.tasksPerStep

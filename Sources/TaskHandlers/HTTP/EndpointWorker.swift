@@ -77,6 +77,8 @@ public actor EndpointWorker {
 
     /// - Returns: false: the node can give nothing now.
     @discardableResult private func ask(_ request: LeaseRequest, _ secrets: WebhookSecrets) async -> Bool {
+        var request = request
+        request.isForEndpoints = true
         switch await service.lease(request) {
         case .tasks(let tasks, let stopped):
             note(nil)

@@ -20,12 +20,12 @@ extension TaskOwner {
     /// keep the same mix of priorities, and never the one that this node starts next while there is another. The grant goes
     /// out when its leases are committed. Returns how many were granted.
     ///
-    /// A thief gets only what it `serves`; of what this node cannot run itself, all that it can carry.
+    /// A thief gets only what it `serves` in its `queues` (none: all); of what this node cannot run itself, all that it can carry.
     ///
     /// Ownership stays here: a steal moves work, not responsibility.
     public mutating func grant(
         to thief: NodeID, slots: Int, limit: Int, minimumPriority: Priority, bytes: Int, at now: Instant,
-        timestamp: Timestamp, serves: (String) -> Bool = { _ in true }
+        timestamp: Timestamp, queues: [String] = [], serves: (String) -> Bool = { _ in true }
     ) -> Int {
         guard !isPaused, limit > 0 else { return 0 }
         dropOldCredits(at: now)
@@ -51,12 +51,17 @@ extension TaskOwner {
         // With a single ready task there is no other to keep.
         var isKeeping = ownReadyCount > 1
         var isFirst = true
-        while isWanting(), let taken = ready.popHead() {
+        while isWanting(), let taken = ready.popOwnType(in: queues) {
             guard let (index, record) = live(taken) else { continue }
-            let isSuitable = !record.isSuspectedPoison && serves(record.spec.type) && fits(record)
-            let isGrantable = isSuitable && !isKeeping
-            if isSuitable || isFirst { isKeeping.toggle() }
-            isFirst = false
+            let runsHere = ready.isOwn(queue: taken.queue)
+            let isSuitable = !(runsHere && record.isSuspectedPoison) && serves(record.spec.type) && fits(record)
+            var isGrantable = isSuitable
+            // What a thief of some queues is shown may be far from its turn here, so nothing of it is kept.
+            if runsHere, queues.isEmpty {
+                isGrantable = isSuitable && !isKeeping
+                if isSuitable || isFirst { isKeeping.toggle() }
+                isFirst = false
+            }
             guard isGrantable else {
                 kept.append(taken)
                 // The rest of the queue is worse still; do not walk all of it for a thief that wants what is not there.
@@ -74,7 +79,7 @@ extension TaskOwner {
             useCredit(record.spec.queue)
         }
         ready.putBack(kept)
-        while isWanting(), let item = ready.popOther(where: serves) {
+        while isWanting(), let item = ready.popOther(in: queues, where: serves) {
             guard let (index, record) = live(item) else { continue }
             guard fits(record) else {
                 ready.putBack(CollectionOfOne(item))

@@ -85,6 +85,9 @@ extension TaskOwner {
     /// Of the best that is ready, no matter which node can run it.
     public var bestPriority: Priority? { ready.bestPriority }
 
+    /// Queues in which tasks of these types are ready.
+    public func queuesWithReady(of types: Set<String>) -> Set<String> { Set(types.flatMap(ready.queues(of:))) }
+
     /// How long the task that would start next has been waiting.
     public func headAge(at now: Instant) -> Duration { ready.head.map { now - $0.enqueuedAt } ?? .zero }
 }

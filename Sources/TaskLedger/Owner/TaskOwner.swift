@@ -196,6 +196,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         public var tasksPerStep = Limits.tasksPerStep
         /// The types of tasks that this node can run; nil: all.
         public var taskTypes: Set<String>?  // Bound: handlers.
+        /// The queues of which it runs tasks; none: all.
+        public var queues: [String] = []
 
         public init(slots: Int, maxQueued: Int = 1_000_000, maxQueuedBytes: Int = 1 << 30, hasRegistry: Bool = true) {
             self.slots = slots
@@ -237,7 +239,10 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// Tasks that could start, here or elsewhere: those of queues that are blocked do not count.
     public internal(set) var readyCount = 0
     /// Of these, about how many could start here.
-    public var ownReadyCount: Int { max(0, readyCount - ready.othersCount) }
+    public var ownReadyCount: Int {
+        guard !settings.queues.isEmpty else { return max(0, readyCount - ready.othersCount) }
+        return ready.head == nil ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (readyOf[$1] ?? 0) })
+    }
     /// Ready tasks of each queue, blocked or not.
     var readyOf: [String: Int] = [:]  // Bound: queues with open tasks.
     var limits = QueueLimits()
@@ -271,7 +276,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         self.me = me
         self.settings = settings
         slots = Slots(count: settings.slots)
-        ready = ReadyQueues(serving: settings.taskTypes)
+        ready = ReadyQueues(serving: settings.taskTypes, in: settings.queues)
         generator = SeededGenerator(seed: seed)
         ids = TaskIDGenerator(seed: generator.next())
     }

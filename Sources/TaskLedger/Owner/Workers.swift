@@ -36,12 +36,28 @@ extension TaskOwner {
             watch(lease, of: assignment.attempt, record.spec, at: now, desk: desk)
             given.append(assignment)
         }
-        for id in visit.chosen where given.count < visit.wanted {
-            guard let index = index(of: id), let record = ledgers[index].primary.state[id], record.status == .pending,
-                !rests(id, in: index), record.expires.map({ $0 > now }) ?? true, fits(record),
-                ready.take(item(record, ledgers[index].primary.id), &wanted)
-            else { continue }
+        func isLate(_ item: ReadyQueue.Item) -> Bool {
+            visit.bound.map { ready.key(of: item) > $0 + Limits.offerAge * 2 } ?? false
+        }
+        func take(_ item: ReadyQueue.Item) -> Bool {
+            guard let (index, record) = live(item), record.expires.map({ $0 > now }) ?? true, fits(record),
+                ready.take(item, &wanted)
+            else { return false }
             give(record, in: index)
+            return true
+        }
+        var gone: [ReadyQueue.Item] = []
+        for id in visit.chosen where given.count < visit.wanted {
+            guard let index = index(of: id), let record = ledgers[index].primary.state[id] else { continue }
+            let chosen = item(record, ledgers[index].primary.id)
+            if !take(chosen) { gone.append(chosen) }
+        }
+        // Another node has chosen the same. The turn was that of its customer in the whole cluster, whoever's it is here.
+        for chosen in gone where given.count < visit.wanted {
+            // Between priorities the age decides, and not a turn.
+            guard let next = ready.head(like: chosen), next.priority == ready.head(wanted)?.priority else { continue }
+            // Another owner may have tasks of that customer that are older than this one.
+            if !isLate(next) || next.enqueuedAt <= chosen.enqueuedAt + Limits.offerAge { _ = take(next) }
         }
         while given.count < visit.wanted, let item = ready.pop(&wanted) {
             guard let (index, record) = live(item) else { continue }
@@ -51,8 +67,7 @@ extension TaskOwner {
                 self.record(.expired(record.id, at: timestamp), in: index, then: .ended(record.id))
                 continue
             }
-            let isLate = visit.bound.map { ready.key(of: item) > $0 + Limits.offerAge * 2 } ?? false
-            guard fits(record), !isLate else {
+            guard fits(record), !isLate(item) else {
                 ready.putBack(CollectionOfOne(item))
                 break
             }

@@ -120,6 +120,10 @@ extension ReadyQueue {
             return (item(head.ledger, head.entry, flow.key), head.kind)
         }
 
+        func head(of key: String, _ kind: Kind) -> (item: Item, kind: Kind)? {
+            cells[key].flatMap { flows[$0]?.head(of: [kind]) }.map { (item($0.ledger, $0.entry, key), kind) }
+        }
+
         private func item(_ ledger: LedgerID, _ entry: Entry, _ key: String) -> Item {
             Item(
                 id: entry.key.id, ledger: ledger, priority: priority, enqueuedAt: entry.key.enqueuedAt,
@@ -213,6 +217,10 @@ extension ReadyQueue {
 
         func head(_ choice: Choice) -> (item: Item, kind: Kind)? {
             next(choice).flatMap { lanes[$0]?.head(of: choice.kinds) }
+        }
+
+        func head(like item: Item, _ kind: Kind) -> (item: Item, kind: Kind)? {
+            cells[item.queue].flatMap { lanes[$0]?.head(of: item.key, kind) }
         }
 
         func queues(of kind: Kind) -> [String] {

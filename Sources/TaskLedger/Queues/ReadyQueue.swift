@@ -218,6 +218,11 @@ struct ReadyQueue: Sendable {
 
     func head(_ choice: Choice) -> Item? { item(bestLevel(choice).flatMap { levels[$0].head(choice) }) }
 
+    /// The first of the same type, priority, queue and key, whoever's turn it is.
+    func head(like other: Item) -> Item? {
+        item(types[other.type].flatMap { levels[Int(other.priority.rawValue) - 1].head(like: other, $0.kind) })
+    }
+
     /// - Parameter choice: nil: all.
     mutating func popHead(_ choice: Choice? = nil) -> Item? {
         let choice = choice ?? all

@@ -22,12 +22,20 @@ struct ReadyQueues: Sendable {
     private var all = ReadyQueue()
     /// Nil: all.
     private let served: Set<String>?  // Bound: handlers.
+    /// Of which this node runs tasks; nil: all.
+    private let ownQueues: [String]?
     /// Types of which nothing starts at the moment.
     private var closed: Set<String> = []  // Bound: settings.
     /// How often the types changed of which something may start.
     private var changes = 0
 
-    init(serving types: Set<String>?) { served = types }
+    /// - Parameter queues: none: all.
+    init(serving types: Set<String>?, in queues: [String] = []) {
+        served = types
+        ownQueues = queues.isEmpty ? nil : queues
+    }
+
+    func isOwn(queue: String) -> Bool { ownQueues?.contains(queue) ?? true }
 
     func isOwn(_ type: String) -> Bool {
         #if PLANTED_BUGS
@@ -70,11 +78,14 @@ struct ReadyQueues: Sendable {
 
     // MARK: What this node can run
 
-    private var own: ReadyQueue.Choice {
+    private var own: ReadyQueue.Choice { ownTypes(in: ownQueues) }
+
+    private func ownTypes(in queues: [String]?) -> ReadyQueue.Choice {
         #if PLANTED_BUGS
-        if PlantedBug.isActive(.typesIgnored) { return all.choice(where: isStartable) }
+        if PlantedBug.isActive(.typesIgnored) { return all.choice(in: queues, where: isStartable) }
         #endif
-        return served.map { all.choice(of: $0, where: isStartable) } ?? all.choice(where: isStartable)
+        return served.map { all.choice(of: $0, in: queues, where: isStartable) }
+            ?? all.choice(in: queues, where: isStartable)
     }
 
     var head: Item? { all.head(own) }
@@ -86,9 +97,17 @@ struct ReadyQueues: Sendable {
 
     // MARK: What others can run
 
-    /// The best of what this node does not serve, and `serves` allows.
-    mutating func popOther(where serves: (String) -> Bool) -> Item? {
-        let choice = all.choice { !isOwn($0) && !closed.contains($0) && serves($0) }
+    /// The best of the types that this node serves, whichever queues it takes itself.
+    ///
+    /// - Parameter queues: none: all.
+    mutating func popOwnType(in queues: [String]) -> Item? {
+        let choice = ownTypes(in: queues.isEmpty ? nil : queues)
+        return change { $0.popHead(choice) }
+    }
+
+    /// The best of the types that this node does not serve, and `serves` allows.
+    mutating func popOther(in queues: [String], where serves: (String) -> Bool) -> Item? {
+        let choice = all.choice(in: queues.isEmpty ? nil : queues) { !isOwn($0) && !closed.contains($0) && serves($0) }
         return change { $0.popHead(choice) }
     }
 
@@ -116,7 +135,10 @@ struct ReadyQueues: Sendable {
         return change { $0.take(item, choice) }
     }
 
+    func head(like item: Item) -> Item? { all.head(like: item) }
     func key(of item: Item) -> Instant { all.key(of: item) }
+
+    func head(_ wanted: Wanted) -> Item? { all.head(choice(wanted)) }
 
     /// What a worker would get next.
     func next(_ limit: Int, _ wanted: Wanted) -> [Item] { all.next(limit, choice(wanted)) }
@@ -133,9 +155,10 @@ struct ReadyQueues: Sendable {
         }.max()
     }
 
-    /// Of what this node can run if it runs the item's type; else of that type.
+    /// Of what this node can run if it can run the item; else of its queue, or of its type.
     func itemsAhead(of item: Item, limit: Int) -> [Item] {
-        all.itemsAhead(of: item, limit: limit, isStartable(item.type) ? own : all.choice(of: [item.type]))
+        let alike = ownTypes(in: isOwn(queue: item.queue) ? ownQueues : [item.queue])
+        return all.itemsAhead(of: item, limit: limit, isStartable(item.type) ? alike : all.choice(of: [item.type]))
     }
 
     func oldest(of queue: String) -> Instant? { all.oldest(of: queue) }

@@ -26,6 +26,8 @@ extension ProcessTests {
                 #expect(node.isAlive)
                 let log = try String(decoding: Data(contentsOf: URL(filePath: node.log)), as: UTF8.self)
                 #expect(log.components(separatedBy: "a stranger was refused").count == 2, "once a minute")
+                try await cluster.awaitStatus(
+                    at: node, saying: "node-1 has refused an order of nobody", "close its port for links (--peer)")
             }
         }
 
@@ -35,6 +37,9 @@ extension ProcessTests {
                 let victim = cluster.nodes[0]
                 try await cluster.nodes[1].kill()
                 let strangers = try Crowd(of: 1100, at: victim.peerPort)
+                try await cluster.awaitStatus(
+                    at: victim, saying: "node-1 has turned away", "connections of strangers", "close its port for links"
+                )
                 // It has to link the first one anew, and needs it once the third one is gone.
                 try cluster.nodes[1].start()
                 try await cluster.awaitHealthy(within: .seconds(20))

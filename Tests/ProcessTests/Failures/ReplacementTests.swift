@@ -31,7 +31,10 @@ extension ProcessTests {
                 #expect(
                     said.contains("was replaced: a later start of that name runs at 127.0.0.1:\(new.peerPort)"),
                     "\(said)")
+                #expect(said.contains("start this one with a folder and a --name of its own"), "\(said)")
                 try await cluster.awaitHealthy(others + [new])
+                // Cause and cure are for whoever runs the old one. The cluster needs nothing, least of all `recover`.
+                for node in others + [new] { try await cluster.awaitStatus(at: node) }
                 let tasks = try await cluster.outcomes(of: new.submit(20, "echo", "1"), from: [new])
                 #expect(tasks.allSatisfy { $0.status == "completed" })
             }
@@ -50,6 +53,11 @@ extension ProcessTests {
                 let ids = try await fresh.submit(20, "echo", "1")
                 let tasks = try await cluster.outcomes(of: ids, from: cluster.nodes)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
+                // "Healthy" is true only if it is said of all four.
+                for node in cluster.nodes + [fresh] {
+                    try await cluster.await("\(node.name) knows all") { try await node.cluster().members.count == 4 }
+                    try await cluster.awaitStatus(at: node)
+                }
             }
         }
 

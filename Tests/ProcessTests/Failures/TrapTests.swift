@@ -32,15 +32,41 @@ extension ProcessTests {
             }
         }
 
+        /// A process is seen to have ended before its connections are closed, and until then no node can know.
+        private func awaitEnd(of victim: TestNode, in cluster: LocalCluster, toldTo others: [TestNode]) async throws {
+            try await cluster.await("\(victim.name) has ended") { !victim.isAlive }
+            for node in others {
+                try await cluster.await("\(node.name) knows what ran there") {
+                    try String(contentsOfFile: node.log, encoding: .utf8).contains("tasks ran at a node that is gone")
+                }
+            }
+        }
+
+        /// Its owner knows that it has begun, and so does not run it as any other.
+        @Test func aTaskThatWasStolenEndsOneNodeOnce() async throws {
+            var options = LocalCluster.Options(ofTheFirst: ["--queues", "other"])
+            options.environment = Self.environment
+            try await LocalCluster.run(options) { cluster in
+                _ = try await cluster.nodes[0].accept(Self.task)
+                try await cluster.await("a thief has ended") { cluster.nodes.contains { !$0.isAlive } }
+                let others = cluster.nodes.filter(\.isAlive)
+                try await cluster.awaitHealthy(others)
+                try await expectFailures(cluster, others)
+                #expect(cluster.nodes.count(where: \.isAlive) == 2 && cluster.nodes[0].isAlive)
+            }
+        }
+
         /// Neither those that take the task over end by it, nor those that a client asks next, nor the node itself once it is back.
         @Test(arguments: [true, false]) func aTaskEndsOneNodeOnce(isAskedAgain: Bool) async throws {
             var options = LocalCluster.Options()
             options.environment = Self.environment
             try await LocalCluster.run(options) { cluster in
                 let (victim, others) = (cluster.nodes[0], Array(cluster.nodes[1...]))
+                // Its backup follows it from here on: one that does not yet hears of no start.
+                _ = try await cluster.outcomes(of: [victim.submit("echo", "1").id])
                 // It may end before it answers.
                 let answer = try? await victim.accept(Self.task)
-                try await cluster.await("the node has ended", within: .seconds(10)) { !victim.isAlive }
+                try await awaitEnd(of: victim, in: cluster, toldTo: others)
                 if isAskedAgain || answer == nil { for node in others { _ = try await node.accept(Self.task) } }
                 try await cluster.awaitHealthy(others)
                 try await expectFailures(cluster, others)

@@ -215,6 +215,19 @@ struct LocalCluster: Sendable {
         throw HarnessError("still not after \(limit): \(names) are one healthy cluster; they said last:\(story)")
     }
 
+    /// Waits until `status` at the node has one sentence with all of these parts, such as a cause and its cure. No parts: until it
+    /// says "healthy".
+    func awaitStatus(at node: TestNode, saying parts: String...) async throws {
+        var said: [String] = []
+        let isSaid = try await eventually(within: .seconds(30), every: .milliseconds(50)) {
+            let document = try await node.cluster()
+            said = [document.status] + document.warnings
+            guard !parts.isEmpty else { return document.status == "healthy" }
+            return document.warnings.count { warning in parts.allSatisfy { warning.contains($0) } } == 1
+        }
+        if !isSaid { throw HarnessError("\(node.name) does not say \(parts), but \(said)") }
+    }
+
     /// Waits until all tasks have ended, asking `from` in turn. Any other answer than a task is asked again.
     func outcomes(
         of ids: [TaskID], from some: [TestNode]? = nil, within limit: Duration = .seconds(60)

@@ -9,15 +9,6 @@ import Testing
 @Suite struct OrderTests {
     private final class Told<Value>: @unchecked Sendable { var value: Value? }
 
-    private static func ask<Value: Sendable>(
-        _ colony: Colony, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
-    ) throws -> Value {
-        let told = Told<Value>()
-        colony.world.nodes[node].call(body) { told.value = $0 }
-        colony.world.run(until: { told.value != nil }, atMost: .seconds(20))
-        return try #require(told.value)
-    }
-
     /// A cluster that knows the type "t".
     private static func colony(_ seed: UInt64, nodes: Int = 3) throws -> Colony {
         let colony = Colony(WorldSettings(seed: seed, nodes: nodes))
@@ -32,7 +23,7 @@ import Testing
     ) throws -> [LeasedTask] {
         let worker = try #require(NodeName("worker-\(node)"))
         let request = LeaseRequest(worker: worker, taskTypes: ["t"], queues: queues, limit: max, wait: wait)
-        guard case .tasks(let tasks, _) = try ask(colony, at: node, { await $0.lease(request) }) else {
+        guard case .tasks(let tasks, _) = try colony.ask(at: node, { await $0.lease(request) }) else {
             Issue.record("nothing is given")
             return []
         }
@@ -46,9 +37,19 @@ import Testing
         let specs = (0..<count).map { _ in TaskSpec(type: "t", priority: priority, queue: queue, fairnessKey: key) }
         for start in stride(from: 0, to: count, by: 500) {
             let part = Array(specs[start..<min(count, start + 500)])
-            let outcomes = try ask(colony, at: node) { await $0.submit(part) }
+            let outcomes = try colony.ask(at: node) { await $0.submit(part) }
             #expect(outcomes.allSatisfy { if case .accepted = $0 { true } else { false } })
         }
+    }
+
+    /// Workers ask at three nodes in turn, until the ten tasks of the key "small" have started.
+    private static func startsUntilSmallIsDone(_ colony: Colony) throws -> Int {
+        var (starts, small) = (0, 0)
+        while small < 10, starts < 100 {
+            small += try lease(colony, at: starts % 3).count { $0.spec.fairnessKey == "small" }
+            starts += 1
+        }
+        return starts
     }
 
     @Test func theMostUrgentComesNextWhereverItLies() throws {
@@ -70,12 +71,36 @@ import Testing
         for _ in 0..<10 { _ = try Self.lease(colony, at: 0) }
         try Self.submit(colony, at: 2, 10, key: "small")
         colony.world.run(for: .milliseconds(150))
-        var (starts, small) = (0, 0)
-        while small < 10, starts < 100 {
-            for task in try Self.lease(colony, at: starts % 3) where task.spec.fairnessKey == "small" { small += 1 }
-            starts += 1
+        #expect(try Self.startsUntilSmallIsDone(colony) <= 20 + 2 * 3)
+    }
+
+    /// Nodes choose the same task of the small one. Its owner gives them other ones of that customer, not of the one whose turn it is there.
+    @Test func aSmallCustomerKeepsItsTurnsAtAnOwnerOfBoth() throws {
+        let colony = try Self.colony(58)
+        for node in 0..<3 { try Self.submit(colony, at: node, 100, key: "large") }
+        try Self.submit(colony, at: 2, 10, key: "small")
+        #expect(try Self.startsUntilSmallIsDone(colony) <= 20 + 2 * 3)
+    }
+
+    /// With 50 owners what a node knows of them is a quarter of a second old at most.
+    @Test func theOrderHoldsAmongFiftyOwnersOneOfThemSlow() throws {
+        let colony = try Self.colony(57, nodes: 50)
+        for node in 0..<50 { try Self.submit(colony, at: node, 8, key: "large") }
+        for _ in 0..<5 { _ = try Self.lease(colony, at: 0) }
+        var slow = PathSettings()
+        slow.latency = .milliseconds(150)
+        for node in 0..<49 { colony.world.network.setPath(from: 49, to: node, slow) }
+        let bound = Duration.milliseconds(300)
+        for node in [1, 17, 33] {
+            try Self.submit(colony, at: node, 1, priority: .high)
+            colony.world.run(for: bound)
+            let begin = colony.world.now
+            #expect(try Self.lease(colony, at: 0).first?.spec.priority == .high, "of node \(node)")
+            #expect(colony.world.now - begin < slow.latency, "the slow one is not waited for")
         }
-        #expect(starts <= 20 + 2 * 3, "\(starts)")
+        try Self.submit(colony, at: 25, 10, key: "small")
+        colony.world.run(for: bound)
+        #expect(try Self.startsUntilSmallIsDone(colony) <= 20 + 2 * 3)
     }
 
     /// A request for many is filled at once, from all owners, and fairly.
@@ -132,10 +157,9 @@ import Testing
         try Self.submit(colony, at: 0, 9)
         try Self.submit(colony, at: 2, 3)
         colony.world.run(for: .milliseconds(500))
-        let outcomes = try Self.ask(colony, at: 1) { await $0.submit([TaskSpec(type: "t")]) }
+        let outcomes = try colony.ask(at: 1) { await $0.submit([TaskSpec(type: "t")]) }
         guard case .accepted(let task)? = outcomes.first,
-            case .success(let story) = try Self.ask(
-                colony, at: 2, { await $0.result { try await $0.story(of: task.id) } })
+            case .success(let story) = try colony.ask(at: 2, { await $0.result { try await $0.story(of: task.id) } })
         else {
             Issue.record("no story")
             return

@@ -1,12 +1,12 @@
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
-import ApusTaskLedger
 import Testing
 
 @testable import ApusSimulation
+@testable import ApusTaskLedger
 
-/// Ordinary use for a year, with names that come and go: what a node keeps at its end is what it kept after the first weeks.
+/// Ordinary use for a year, with names that come and go: what a node keeps at its end is what it kept after the first day.
 ///
 /// A day takes two seconds, and bounds are about a thousandth of the real ones.
 @Suite struct YearTests {
@@ -19,6 +19,7 @@ import Testing
         settings.journalSegmentBytes = 64 << 10
         settings.typeMemory = month
         settings.memberMemory = month
+        settings.firingMemory = UInt64(day.milliseconds)
         settings.spareLedgers = 2
         settings.retention.archivedOutcomes = 10
         settings.retention.keptOutcomes = 10
@@ -73,9 +74,8 @@ import Testing
             let request = LeaseRequest(worker: name("worker-\(day)"), taskTypes: ["version-\(day / 7)"])
             node.call({ await $0.lease(request) }) { _ in }
             if day % 7 == 0 {
-                // It never fires: the key of a firing is kept for eleven minutes, which is most of this year.
                 let draft = ScheduleDraft(
-                    name: "report-\(day / 7)", timing: .interval(UInt64(YearTests.month.milliseconds)), task: spec(day))
+                    name: "report-\(day / 7)", timing: .interval(UInt64(YearTests.day.milliseconds)), task: spec(day))
                 node.call({ await $0.setSchedule(draft) }) { _ in }
                 node.call({ await $0.change(.deleteSchedule("report-\(day / 7 - 1)")) }) { _ in }
             }
@@ -93,29 +93,68 @@ import Testing
             }
         }
 
-        /// The most that any node has of each.
+        /// Nobody works until all that is kept for a time is over: dead letters, names, delays, and the ten minutes for which workers
+        /// are listed.
+        func rest(after day: Int) {
+            world.running[0].call({ await $0.change(.deleteSchedule("report-\(day / 7)")) }) { _ in }
+            world.run(for: .seconds(620))
+        }
+
+        /// The most that any node has of each. Marks of schedules are keys, and are counted apart.
         var sizes: [String: Int] {
             world.running.reduce(into: [:]) { all, node in
-                all.merge(node.look { $0.sizes } ?? [:], uniquingKeysWith: max)
+                var sizes = node.look { $0.sizes } ?? [:]
+                let marks = node.look { $0.served.flatMap { Self.marks(in: $0.copy.state.keys) }.count } ?? 0
+                sizes["keys", default: 0] -= marks
+                all.merge(sizes, uniquingKeysWith: max)
             }
+        }
+
+        /// The schedules of which a firing is known.
+        var fired: Set<String?> {
+            let ledgers = world.running.flatMap { $0.look { $0.served } ?? [] }
+            return Set(ledgers.flatMap { Self.marks(in: $0.copy.state.keys) }.map(\.name.orderingKey))
+        }
+
+        private static func marks(in keys: KeyBindings) -> [KeyBinding] {
+            (0..<Limits.keyShards).flatMap { shard in
+                var room = Bound.copy.room
+                return keys.part(of: KeyShard(rawValue: UInt8(shard)), after: nil, room: &room).bindings
+            }.filter { $0.markedTime != nil }
         }
     }
 
-    @Test func what_is_kept_after_a_year_is_what_was_kept_after_weeks() {
+    /// What one day does not fill, and what it may come to.
+    private static let bounds = [
+        // Three nodes, the spare ones, and one that is on its way out. Each has its outcomes, and there are two copies.
+        "ledgers": 6, "outcomes": 30, "tasks": 30, "copied tasks": 50,
+        "journal bytes": 2 * settings.journalSegmentBytes,
+        // These are kept for a real hour or day, so here for the nine weeks that a node lives.
+        "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
+    ]
+
+    @Test func what_is_kept_after_a_year_is_what_was_kept_after_the_first_day() {
         let office = Office(Self.settings)
         office.world.run(for: .seconds(10))
-        var most: [String: Int] = [:]
-        for day in stride(from: 0, to: 84, by: 7) {
-            office.run(through: day..<day + 7)
+        office.run(through: 0..<1)
+        let first = office.sizes
+        var most = first
+        for day in 1..<84 {
+            office.run(through: day..<day + 1)
             most.merge(office.sizes, uniquingKeysWith: max)
         }
         office.run(through: 84..<365)
         #expect(office.refused.isEmpty, "\(office.refused.prefix(3))")
         #expect(office.accepted > 1700)
+        #expect(office.fired.count >= 52, "one schedule for each week")
+        // In use there is a month of what has an age. Which node has how much of it differs by chance.
         for (what, size) in office.sizes.sorted(by: { $0.key < $1.key }) {
             let before = most[what] ?? 0
-            // A node may have the ledger of one that has left, and what is few differs by chance.
             #expect(size <= max(before * 3 / 2, before + 3), "\(what): \(before) after weeks")
+        }
+        office.rest(after: 364)
+        for (what, size) in office.sizes.sorted(by: { $0.key < $1.key }) {
+            #expect(size <= Self.bounds[what] ?? first[what] ?? 0, "\(what)")
         }
     }
 }

@@ -102,7 +102,7 @@ extension TaskOwner {
             guard live(item) != nil else { return "\(item.id) has lapsed, and has a turn" }
             count += 1
         }
-        while let item = rest.popOther(where: { _ in true }) {
+        while let item = rest.popOther(in: [], where: { _ in true }) {
             guard live(item) != nil else { return "\(item.id) has lapsed, and has a turn elsewhere" }
             count += 1
         }

@@ -137,7 +137,7 @@ groups:
 
       # The others have alerts of their own.
       - alert: ApusConcern
-        expr: apus_concerns{kind!~"not_ready|missed_schedule|missing_link|full_disk|registry"} > 0
+        expr: apus_concerns{kind!~"missed_schedule|missing_link|full_disk|registry"} > 0
         for: 10m
         labels: {severity: ticket}
         annotations:

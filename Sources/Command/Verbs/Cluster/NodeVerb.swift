@@ -66,6 +66,9 @@ struct NodeVerb: AsyncParsableCommand {
     @Option(help: "Tasks that run at a time, 1...1024. (default: twice the number of processors)")
     var slots: String?
 
+    @Option(help: "The queues whose tasks this node runs, separated by commas. It accepts all. (default: all)")
+    var queues: String?
+
     @Option(
         help: """
             When a task counts as durable on this node's disk: `always`, when it is synced, so that it survives a loss of \
@@ -160,7 +163,7 @@ struct NodeVerb: AsyncParsableCommand {
             .name: name, .http: http, .readOnly: readOnly, .publicURL: publicURL, .peer: peer, .gossip: gossip,
             .advertise: advertise,
             .data: data, .work: work,
-            .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .sync: sync,
+            .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .queues: queues, .sync: sync,
             .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
             .keepFiles: keepFiles, .metricsQueues: metricsQueues, .logLevel: logLevel, .logFormat: logFormat,

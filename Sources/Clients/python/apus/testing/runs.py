@@ -131,7 +131,7 @@ class Runner:
 
     def _take(self, task: Task, end: typing.Any, definition: apus.Definition, context: apus.Context) -> None:
         if isinstance(end, BaseException):
-            told = apus._Outcome.raised("", end, definition.final)
+            told = apus._Outcome.raised(task.id, end, definition.final)
         else:
             told = apus._Outcome.returned("", end.value if isinstance(end, _Returned) else end)
         text = told.end.decode()

@@ -1,0 +1,121 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Foundation
+import Synchronization
+import Testing
+
+@testable import ApusNodeCore
+@testable import ApusSimulation
+
+/// Each kind of concern is followed to all places where people look: `status`, the log, the metrics and the alerts.
+@Suite struct ConcernTests {
+    /// Kinds with an alert of their own, and the metric on which that rests.
+    private static let ownAlerts: [Concern.Kind: String] = [
+        .missedSchedule: "apus_schedules_missed", .missingLink: "apus_links_missing", .fullDisk: "apus_disk_full",
+        .registry: "apus_registry_connected",
+    ]
+
+    /// Brings it about at the first node, or keeps it up.
+    ///
+    /// - Returns: words of its sentence in `status`; nil: the simulator cannot, and it has to be planted.
+    private static func cause(_ kind: Concern.Kind, in colony: Colony) throws -> String? {
+        let world = colony.world
+        func ask(as card: WorkerCard) throws {
+            var request = LeaseRequest(worker: try #require(NodeName("worker")), taskTypes: ["t"])
+            request.card = card
+            _ = try colony.ask(at: 0) { [request] in await $0.lease(request) }
+        }
+        switch kind {
+        case .notReady:
+            for node in world.nodes.dropFirst() { node.pause() }
+            return "waits for a majority of the voters"
+        case .missingLink:
+            var path = PathSettings()
+            path.passesDatagrams = true
+            for (from, to) in [(0, 1), (1, 0)] {
+                world.network.setPath(from: from, to: to, path)
+                world.network.cut(from: from, to: to)
+            }
+            world.network.resetConnections(between: 0, and: 1)
+            return "let n1 connect to"
+        case .fullDisk:
+            world.nodes[0].disk.settings.capacity = world.nodes[0].disk.usedBytes
+            var spec = TaskSpec(type: SimulatedHandler.taskType, payload: Array(repeating: 49, count: 100_000))
+            spec.delay = 3_600_000
+            world.nodes[0].call({ [spec] in await $0.submit([spec]) }) { _ in }
+            return "has no room on its disk"
+        case .slowDisk:
+            world.nodes[0].disk.settings.syncLatency = .milliseconds(400)
+            colony.submit(1, to: 0)
+            return "a faster disk"
+        case .registry:
+            world.redis?.condition = .full
+            return "cannot use the registry"
+        case .hangingWorkers:
+            try ask(as: WorkerCard(slots: 4, stuck: 2))
+            return "2 of 4 slots"
+        case .sharedWorkerName:
+            for process: UInt32 in [1, 2] { try ask(as: WorkerCard(process: process)) }
+            return "a name of its own"
+        case .strangers:
+            world.nodes[1].intrude(on: world.nodes[0])
+            return "has refused an order"
+        default: return nil
+        }
+    }
+
+    @Test(arguments: Concern.Kind.allCases) func it_is_told_everywhere(_ kind: Concern.Kind) throws {
+        let lines = Mutex<[String]>([])
+        var settings = WorldSettings(seed: 81, nodes: 3)
+        settings.journalSegmentBytes = 256 << 10
+        settings.logLevel = .notice
+        settings.logSink = { node, _, line in if node == 0 { lines.withLock { $0.append(line) } } }
+        let colony = Colony(settings)
+        let node = colony.world.nodes[0]
+        #expect(colony.untilWhole())
+        let label = "concern=\(kind.rawValue)"
+        func isLogged(_ words: String = "") -> Bool {
+            lines.withLock { $0.contains { $0.hasPrefix(words) && $0.hasSuffix(label) } }
+        }
+        func plant(_ concerns: [Concern]) {
+            node.look { $0.context.colleagues.queue.onLoop { $0.plantedConcerns = concerns } }
+        }
+        func metric() throws -> Metric.Value? {
+            let all = try colony.ask(at: 0) { await $0.metrics() }
+            return all.first { $0.name == "apus_concerns" }?.series.first { $0.labels.first?.value == kind.rawValue }?
+                .value
+        }
+        let looked = node.look { $0.context.colleagues.queue.onLoop { $0.findings.map(\.0) } }
+        #expect(looked?.contains(kind) == true, "nothing looks for it")
+
+        let planted = Concern(kind: kind, text: "something is wrong: do this")
+        let words = try Self.cause(kind, in: colony)
+        if words == nil { plant([planted]) }
+        for _ in 0..<40 where !isLogged() {
+            colony.world.run(for: .seconds(1))
+            _ = try Self.cause(kind, in: colony)
+        }
+        #expect(isLogged())
+        let warnings = try colony.ask(at: 0) { await $0.cluster().warnings }
+        #expect(warnings.contains { $0.contains(words ?? planted.text) }, "\(warnings)")
+        #expect(try [nil, .number(0)].contains(metric()) == false)
+
+        guard words == nil else { return }
+        plant([])
+        colony.world.run(for: Limits.concernInterval * 2)
+        #expect(try isLogged("this is over") && metric() == .number(0))
+    }
+
+    @Test(arguments: Concern.Kind.allCases) func it_raises_an_alert(_ kind: Concern.Kind) throws {
+        let file = URL(filePath: #filePath).deletingLastPathComponent()
+            .appending(path: "../../../scripts/deploy/prometheus/apus.rules.yml")
+        let rules = try String(contentsOf: file, encoding: .utf8).split(separator: "\n").filter {
+            $0.contains("expr: ")
+        }
+        let common = try #require(rules.first { $0.contains("apus_concerns{kind!~") })
+        guard common.split(separator: "\"")[1].split(separator: "|").contains("\(kind.rawValue)") else { return }
+        let metric = try #require(Self.ownAlerts[kind], "it is left out of ApusConcern, and has no alert of its own")
+        #expect(rules.contains { $0.contains(metric) })
+    }
+}
