@@ -93,7 +93,7 @@ let package = Package(
         room("ApusEventLoop", ["ApusPrimitives", "ApusCLibuv"]),
         room("ApusSealing", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"]),
         room("ApusJournal", ["ApusPrimitives", "ApusEventLoop"]),
-        room("ApusRegistry", ["ApusPrimitives", "ApusEventLoop", "ApusCHiredis"]),
+        room("ApusRegistry", ["ApusPrimitives", "ApusEventLoop", "ApusSealing", "ApusCHiredis"]),
         room("ApusWebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
         room("ApusWebClient", ["ApusPrimitives", "ApusEventLoop", "ApusCCurl", httpTypes]),
         room("ApusPeers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),

@@ -117,6 +117,11 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
     private func dialled(_ status: Int32, _ address: Address) {
         guard state == .connecting else { return }
         guard status >= 0 else { return fail(SystemError(operation: "connect to \(address)", code: -status)) }
+        // Who knocks at a free port of his own machine often enough is given that very port for his own end.
+        // Dropped: a connection that is gone fails when it is used.
+        if let tcp, (try? socketName { uv_tcp_getsockname(tcp, $0, $1) }) == address {
+            return fail(SystemError(operation: "connect to \(address)", code: ECONNREFUSED))
+        }
         state = .open
         setOptions(keepAlive)
         delegate?.connected()

@@ -64,6 +64,8 @@ public struct NodeConfiguration: Sendable {
     public var logLevel: SharedLogLevel?
     /// What is lost of the log; nil: it is not this program's.
     public var logLoss: (@Sendable () -> LogLoss)?
+    /// Of HTTPS; nil: clients speak plainly. On the loop.
+    public var certificate: (@Sendable () -> CertificateState)?
     /// Told of every end of a task that this node owns, once it is committed, and of some again after a takeover. On the loop.
     public var whenEnded: (@Sendable (TaskRecord, _ now: Timestamp) -> Void)?
 

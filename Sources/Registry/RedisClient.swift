@@ -1,5 +1,6 @@
 import ApusEventLoop
 import ApusPrimitives
+import ApusSealing
 
 /// Keeps a connection to Redis: looks the host up, connects, introduces itself, and begins again when that is lost.
 ///
@@ -17,6 +18,8 @@ import ApusPrimitives
 ///
 /// A Redis in cluster mode spreads keys over its shards. There the cluster's name is a hash tag, so that one shard has all of them; the
 /// greeting finds out which.
+///
+/// With TLS the files that the address names are read for each attempt, so a renewed certificate needs no restart.
 ///
 /// The loop holds a client from its start until it stops, or the loop does.
 ///
@@ -60,6 +63,8 @@ final class RedisClient: @unchecked Sendable {
     private var isSharded = false
     /// Another shard has been asked since the host was looked up.
     private var hasFollowed = false
+    /// Nil: without TLS, or not read yet.
+    private var trust: ClientTrust?
 
     /// - Parameter cluster: its name, a part of every key.
     init(on loop: EventLoop, url: RedisURL, cluster: String, settings: Settings, seed: UInt64) {
@@ -167,18 +172,40 @@ final class RedisClient: @unchecked Sendable {
         state = .resolving
         attempt += 1
         hasFollowed = false
-        loop.resolve(url.host) { [weak self, attempt] result in
+        let server = Address(host: url.host, port: url.port)
+        guard let tls = url.tls, trust == nil || !tls.files.isEmpty else {
+            return connect(to: server, called: url.host)
+        }
+        loop.offload {
+            Result { () throws(SystemError) in try tls.trust() }
+        } completion: { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
-            // A host of several addresses is tried at the next one after each failure.
-            case .success(let hosts): connect(to: Address(host: hosts[failures % hosts.count], port: url.port))
+            case .success(let read):
+                trust = read
+                connect(to: server, called: url.host)
             case .failure(let error): rest(after: .unavailable(error.description))
             }
         }
     }
 
-    private func connect(to address: Address) {
-        let link = RedisLink(on: loop, to: address, timeout: settings.timeout) { [weak self, attempt] in
+    /// - Parameter name: what its certificate has to say.
+    private func connect(to server: Address, called name: String) {
+        loop.resolve(server.host) { [weak self, attempt] result in
+            guard let self, attempt == self.attempt else { return }
+            switch result {
+            // A host of several addresses is tried at the next one after each failure.
+            case .success(let hosts):
+                dial(Address(host: hosts[failures % hosts.count], port: server.port), called: name)
+            case .failure(let error): rest(after: .unavailable(error.description))
+            }
+        }
+    }
+
+    private func dial(_ address: Address, called name: String) {
+        var network: any StreamNetwork = TCPNetwork(on: loop, keepAlive: nil)
+        if let trust { network = SecureNetwork(expecting: name, trust: trust, over: network, scheduler: loop) }
+        let link = RedisLink(on: loop, to: address, by: network, timeout: settings.timeout) { [weak self, attempt] in
             guard let self, attempt == self.attempt else { return }
             greet()
         } onClose: { [weak self, attempt] error in
@@ -290,7 +317,10 @@ final class RedisClient: @unchecked Sendable {
                     // What the link to the first shard still says is of no interest.
                     attempt += 1
                     link.close(.stopped)
-                    return connect(to: shard)
+                    state = .resolving
+                    // A shard that is told by its number mostly has the certificate of the whole cluster.
+                    let hasClusterName = Self.isNumeric(shard.host) && !Self.isNumeric(url.host)
+                    return connect(to: shard, called: hasClusterName ? url.host : shard.host)
                 }
                 link.close(.refused("Redis at \(link.address) refuses to work: \(text)"))
             } else {
@@ -305,6 +335,10 @@ final class RedisClient: @unchecked Sendable {
                 }
             }
         }
+    }
+
+    private static func isNumeric(_ host: String) -> Bool {
+        host.contains(":") || host.allSatisfy { $0.isNumber || $0 == "." }
     }
 
     /// The address in `MOVED 3999 10.0.0.7:6381`.

@@ -2,7 +2,8 @@ import ApusPrimitives
 
 /// Where Redis is and how to enter: `redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]`.
 ///
-/// User and password may be percent-encoded. Printing it shows no password.
+/// `rediss://` speaks TLS, and may end with `?ca=FILE&cert=FILE&key=FILE`. User, password and files may be percent-encoded.
+/// Printing it shows no password.
 public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     public static let defaultPort: UInt16 = 6379
 
@@ -11,27 +12,36 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
     public let user: String?
     public let password: String?
     public let database: Int
+    /// Nil: plain.
+    public let tls: RedisTLS?
 
     /// Why a text is no URL of Redis.
     public struct Invalid: Error, Hashable, Sendable, CustomStringConvertible {
         public let reason: String
 
-        public var description: String { "\(reason); expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]" }
+        public var description: String {
+            "\(reason); expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS"
+        }
     }
 
     public init(_ text: String) throws(Invalid) {
         guard let separator = Self.position(of: "://", in: text) else {
             throw Invalid(reason: "the registry's URL has no scheme")
         }
-        switch text[..<separator.lowerBound] {
-        case "redis": break
-        case "rediss": throw Invalid(reason: "TLS to the registry (rediss) is not supported: put a TLS proxy before it")
-        case let scheme: throw Invalid(reason: "the registry's URL has the unknown scheme \"\(scheme.prefix(16))\"")
+        let scheme = text[..<separator.lowerBound]
+        guard scheme == "redis" || scheme == "rediss" else {
+            throw Invalid(reason: "the registry's URL has the unknown scheme \"\(scheme.prefix(16))\"")
         }
         var rest = text[separator.upperBound...]
-        if rest.contains(where: { $0 == "?" || $0 == "#" }) {
-            throw Invalid(reason: "the registry's URL has a query or a fragment, which mean nothing here")
+        guard !rest.contains("#") else {
+            throw Invalid(reason: "the registry's URL has a fragment, which means nothing here")
         }
+        let query = rest.drop { $0 != "?" }
+        rest = rest[..<query.startIndex]
+        guard query.isEmpty || scheme == "rediss" else {
+            throw Invalid(reason: "the registry's URL has a query, which means nothing without TLS")
+        }
+        tls = scheme == "rediss" ? try Self.files(query.dropFirst()) : nil
 
         var database = 0
         if let slash = rest.firstIndex(of: "/") {
@@ -65,7 +75,27 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
 
     public var description: String {
         let shown = host.contains(":") ? "[\(host)]" : host
-        return "redis://\(password == nil ? "" : "\(user ?? ""):***@")\(shown):\(port)/\(database)"
+        let query = (tls?.files ?? []).map { "\($0.name)=\($0.path)" }.joined(separator: "&")
+        return
+            "\(tls == nil ? "redis" : "rediss")://\(password == nil ? "" : "\(user ?? ""):***@")\(shown):\(port)/\(database)"
+            + (query.isEmpty ? "" : "?" + query)
+    }
+
+    /// No message quotes the query: it may be the rest of a password.
+    private static func files(_ query: Substring) throws(Invalid) -> RedisTLS {
+        var files: [Substring: String] = [:]
+        for part in query.split(separator: "&") {
+            let words = part.split(separator: "=", maxSplits: 1)
+            guard words.count == 2, ["ca", "cert", "key"].contains(words[0]), files[words[0]] == nil else {
+                throw Invalid(
+                    reason: "the query of the registry's URL may have ca=FILE, cert=FILE and key=FILE, each once")
+            }
+            files[words[0]] = try decoded(words[1])
+        }
+        guard files["key"] == nil || files["cert"] != nil else {
+            throw Invalid(reason: "the registry's URL has key=FILE without cert=FILE")
+        }
+        return RedisTLS(authorities: files["ca"], certificate: files["cert"], key: files["key"])
     }
 
     private static func endpoint(_ text: Substring) throws(Invalid) -> (String, UInt16) {
@@ -117,12 +147,12 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             }
             guard rest.count >= 2, rest.prefix(2).allSatisfy({ Character(Unicode.Scalar($0)).isHexDigit }),
                 let value = UInt8(String(decoding: rest.prefix(2), as: UTF8.self), radix: 16)
-            else { throw Invalid(reason: "the registry's credentials have a % that no two hexadecimal digits follow") }
+            else { throw Invalid(reason: "the registry's URL has a % that no two hexadecimal digits follow") }
             bytes.append(value)
             rest = rest.dropFirst(2)
         }
         guard let text = String(validating: bytes, as: UTF8.self), !text.utf8.contains(0) else {
-            throw Invalid(reason: "the registry's credentials are not UTF-8")
+            throw Invalid(reason: "what the registry's URL encodes with % is not UTF-8")
         }
         return text
     }

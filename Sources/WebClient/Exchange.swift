@@ -198,6 +198,8 @@ final class Exchange {
         case CURLE_COULDNT_RESOLVE_HOST: return .failure(.unknownHost)
         case CURLE_OPERATION_TIMEDOUT: return .failure(.timedOut(sent: isSent))
         case CURLE_COULDNT_CONNECT: return .failure(.unreachable(text))
+        case CURLE_SSL_CONNECT_ERROR, CURLE_PEER_FAILED_VERIFICATION, CURLE_SSL_CACERT_BADFILE:
+            return .failure(isSent ? .broken(text) : .insecure(text))
         default: return .failure(isSent ? .broken(text) : .unreachable(text))
         }
     }

@@ -14,6 +14,7 @@ public final class HTTPClient: @unchecked Sendable {
     public typealias Rule = @Sendable (SocketIP) -> String?
 
     let rule: Rule?
+    private let authorities: String?
     private let loop: EventLoop
     private let multi: UnsafeMutableRawPointer
     private var exchanges: [UnsafeMutableRawPointer: Exchange] = [:]  // Bound: requests that are under way.
@@ -24,8 +25,12 @@ public final class HTTPClient: @unchecked Sendable {
     ///   - name: of its thread.
     ///   - rule: which connections may be made; nil: all.
     ///   - connections: at a time; others wait, and their limits count that.
-    public init(name: String, rule: Rule? = nil, connections: Int = OpenFiles.current.requests) throws(SystemError) {
+    ///   - authorities: a file with certificates to believe.
+    public init(
+        name: String, rule: Rule? = nil, authorities: String? = nil, connections: Int = OpenFiles.current.requests
+    ) throws(SystemError) {
         self.rule = rule
+        self.authorities = authorities
         loop = try EventLoop(name: name)
         curl_global_init(Int(CURL_GLOBAL_DEFAULT))
         guard let multi = curl_multi_init() else { throw SystemError(operation: "start libcurl", code: ENOMEM) }
@@ -93,6 +98,7 @@ public final class HTTPClient: @unchecked Sendable {
         guard let exchange = Exchange(question, rule: rule, done) else {
             return done(.failure(.unreachable("libcurl has no memory")))
         }
+        if let authorities { apus_curl_set_text(exchange.easy, CURLOPT_CAINFO, authorities) }
         exchanges[exchange.easy] = exchange
         ticket.easy = exchange.easy
         curl_multi_add_handle(multi, exchange.easy)

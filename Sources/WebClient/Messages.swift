@@ -43,6 +43,8 @@ public enum NoAnswer: Error, Hashable, Sendable {
     case unknownHost
     /// Nobody took the connection; why, in the system's words.
     case unreachable(String)
+    /// Somebody took it, but there was no TLS with him, or his certificate is refused; why.
+    case insecure(String)
     /// The client's own rules forbid a connection to this address.
     case refused(address: String, reason: String)
     /// - Parameter sent: the question may have arrived.

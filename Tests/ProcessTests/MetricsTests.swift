@@ -52,7 +52,8 @@ extension ProcessTests {
                     let series = scrape.series.filter {
                         $0.name.hasPrefix(name) && $0.name.dropFirst(name.count).isPart
                     }
-                    #expect(!series.isEmpty, "\(name) is not there from the start")
+                    #expect(
+                        series.isEmpty == name.hasPrefix("apus_certificate_"), "\(name) is not there from the start")
                     var words: Set<String> = []
                     for (label, value) in series.flatMap(\.labels) where label != "le" {
                         words.insert(label)

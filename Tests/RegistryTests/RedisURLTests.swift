@@ -24,17 +24,25 @@ struct RedisURLTests {
     }
 
     @Test(arguments: [
-        ("", "scheme"), ("localhost:6379", "scheme"), ("http://h", "unknown scheme"), ("rediss://h", "TLS"),
+        ("", "scheme"), ("localhost:6379", "scheme"), ("http://h", "unknown scheme"), ("redis://h?ca=x", "TLS"),
         ("redis://", "no host"), ("redis://:6379", "no host"), ("redis://h:0", "port"), ("redis://h:65536", "port"),
         ("redis://h:-1", "port"), ("redis://h:+1", "port"), ("redis://h:", "port"), ("redis://h/x", "database"),
         ("redis://h/-1", "database"), ("redis://h/99999999999999999999", "database"), ("redis://h/0?x=1", "query"),
         ("redis://me@h", "without a password"), ("redis://:a%4@h", "%"), ("redis://:%+1@h", "%"),
         ("redis://:%FF@h", "UTF-8"), ("redis://::1", "brackets"), ("redis://[::1", "bracket"),
-        ("redis://a b", "character"),
+        ("redis://a b", "character"), ("rediss://h?x=1", "ca=FILE"), ("rediss://h?ca=", "ca=FILE"),
+        ("rediss://h?ca=a&ca=b", "once"), ("rediss://h?key=a", "without cert"), ("rediss://h#a", "fragment"),
     ])
     func othersAreRefusedWithTheReason(text: String, reason: String) {
         let error = #expect(throws: RedisURL.Invalid.self) { try RedisURL(text) }
         #expect(error?.description.contains(reason) == true)
+    }
+
+    @Test func theFilesOfTLSAreRead() throws {
+        let url = try RedisURL("rediss://h:1/2?key=k&ca=/etc/a%20b.pem&cert=c")
+        #expect(url.tls == RedisTLS(authorities: "/etc/a b.pem", certificate: "c", key: "k") && url.database == 2)
+        #expect(try RedisURL(url.description) == url)
+        #expect(try RedisURL("rediss://h").tls?.files.isEmpty == true && RedisURL("redis://h").tls == nil)
     }
 
     @Test func thePasswordIsNotPrinted() throws {

@@ -6,9 +6,9 @@ export const home = location.origin + location.pathname.replace(/\/[^/]*$/, "");
 // `left` ends reads from a node that is left.
 export const server = {base: home, name: null, members: [], left: new AbortController()};
 
-// Whether this browser may ask a member itself: not over TLS, nor another machine's loopback.
+// Whether this browser may ask a member itself: not by another scheme, nor another machine's loopback.
 const local = /localhost|\/127|::1/;
-export const near = http => location.protocol === "http:" && (local.test(home) || !local.test(http));
+export const near = http => http.startsWith(location.protocol) && (local.test(home) || !local.test(http));
 
 // Keeps a token for this tab, or forgets it, and begins anew. No cookie: all ports of a host would share it.
 export function enter(token) {

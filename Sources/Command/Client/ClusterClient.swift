@@ -21,8 +21,15 @@ struct ClusterClient: Sendable {
     /// How long it is waited for a node that is asked whether it is there.
     static let probeLimit = Duration.milliseconds(800)
 
+    /// What TLS may add: two more ways there and back, and reading the system's authorities.
+    private static let handshakeLimit = Duration.seconds(3)
+
     /// Never shut down: it lives as long as the process.
-    static let http = Result { try HTTPClient(name: "apus-client") }
+    static let http = Result {
+        // The variable by which Python, and most programs with OpenSSL, are told of an own authority.
+        let authorities = ProcessInfo.processInfo.environment["SSL_CERT_FILE"].flatMap { $0.isEmpty ? nil : $0 }
+        return try HTTPClient(name: "apus-client", authorities: authorities)
+    }
 
     static func isReady(_ node: String) async -> Bool {
         // Dropped: who does not answer is not ready.
@@ -84,6 +91,12 @@ struct ClusterClient: Sendable {
                 throw NoAnswer("\(node) did not answer within \(limit.milliseconds) ms", mayHaveArrived: isSent)
             case .unreachable, .unknownHost, .refused:
                 throw NoAnswer("nobody listens at \(node)", mayHaveArrived: false)
+            case .insecure(let reason):
+                var silence = NoAnswer(
+                    "no TLS with \(node): \(reason). SSL_CERT_FILE names the file of an own authority",
+                    mayHaveArrived: false)
+                silence.failure.isOfTLS = true
+                throw silence
             case .broken(let reason): throw NoAnswer("\(node) gave no answer: \(reason)", mayHaveArrived: true)
             }
         }
@@ -98,18 +111,24 @@ struct ClusterClient: Sendable {
         _ path: String, within limit: Duration = ClusterClient.probeLimit,
         _ isGood: @escaping @Sendable (Answer) -> Bool
     ) async throws -> Answer {
+        var distrust: CommandFailure?
         let answer = await withTaskGroup(of: Result<Answer, any Error>.self) { group in
             for node in nodes {
+                let limit = node.hasPrefix("https:") ? limit + Self.handshakeLimit : limit
                 group.addTask {
                     do {
-                        return .success(try await Self.send(.get, path, to: node, limit: limit))
+                        return .success(try await Self.exchange(.get, path, with: node, limit: limit))
                     } catch {
                         return .failure(error)
                     }
                 }
             }
             var second: Answer?
-            for await case .success(let answer) in group {
+            for await outcome in group {
+                if case .failure(let silence as NoAnswer) = outcome, silence.failure.isOfTLS {
+                    distrust = silence.failure
+                }
+                guard case .success(let answer) = outcome else { continue }
                 if isGood(answer) {
                     group.cancelAll()
                     return Answer?.some(answer)
@@ -119,6 +138,7 @@ struct ClusterClient: Sendable {
             return second
         }
         if let answer { return answer }
+        if let distrust { throw distrust }
         guard !nodes.isEmpty else {
             throw CommandFailure("no node runs here: `\(calledAs) up` starts them", code: 2)
         }

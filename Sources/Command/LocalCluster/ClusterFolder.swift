@@ -5,6 +5,8 @@ import Foundation
 struct CommandFailure: Error, CustomStringConvertible {
     var message: String
     var code: Int32 = 1
+    /// A node is there, and TLS with it has failed: that is more than that nobody answers.
+    var isOfTLS = false
     var description: String { message }
 
     init(_ message: String, code: Int32 = 1) {

@@ -59,11 +59,16 @@ struct NodeRunner {
         let key = ProcessInfo.processInfo.environment["APUS_CLUSTER_KEY"]
         let roots = try key.map { try KeyRing.read(setting: $0).keys.map(\.rootToken) } ?? []
         let seeds = settings.seeds.map { Seed(resolving: $0) }
+        let https = try settings.httpCertificate.map {
+            try CertificateKeeper(certificate: $0, key: settings.httpCertificateKey ?? $0)
+        }
+        let renewals = Task { [logger] in await https?.run(logger) }
+        defer { renewals.cancel() }
         let outbound = try OutboundHTTP(reach: settings.outbound)
         let node: Node
         do {
             node = try Node(
-                try await configuration(seeds), registry: settings.registry,
+                try await configuration(seeds, https), registry: settings.registry,
                 handlers: Self.handlers(settings, outbound, outside: NodeVerb.attemptProgram), lock: lock,
                 logger: logger)
         } catch {
@@ -79,14 +84,14 @@ struct NodeRunner {
             addresses: [settings.http, settings.readOnly, settings.peer, settings.gossip].compactMap(\.self),
             isAlwaysRequired: settings.tokens == .required)
         gate.setRootTokens(roots)
+        let clients = https?.network(of: node) ?? node.clients
         var servers: [APIServer] = []
         for case (let address?, let isReadOnly) in [(settings.http, false), (settings.readOnly, true)] {
             servers.append(
                 APIServer(
-                    service: node.service, address: address, on: node.clients, scheduler: node.scheduler,
-                    settings: limits, sites: settings.publicURL, isReadOnly: isReadOnly, gate: gate,
-                    sibling: servers.first,
-                    logger: logger))
+                    service: node.service, address: address, on: clients, scheduler: node.scheduler,
+                    settings: limits, sites: settings.publicURL, isReadOnly: isReadOnly, isSecure: https != nil,
+                    gate: gate, sibling: servers.first, logger: logger))
         }
         let endpoints = EndpointWorker(
             at: node.service, client: outbound, secrets: settings.callbackSecrets, logger: logger)
@@ -127,7 +132,7 @@ struct NodeRunner {
         return found
     }
 
-    private func configuration(_ seeds: [Seed]) async throws -> NodeConfiguration {
+    private func configuration(_ seeds: [Seed], _ https: CertificateKeeper?) async throws -> NodeConfiguration {
         var configuration = NodeConfiguration(
             name: settings.name, cluster: settings.cluster, http: settings.http, peer: settings.peer,
             gossip: settings.gossip, advertise: try await advertised(), dataDirectory: settings.data,
@@ -136,6 +141,7 @@ struct NodeRunner {
             onSplit: settings.onSplit)
         configuration.queues = settings.queues
         configuration.logLevel = logLevel
+        if let https { configuration.certificate = { https.state } }
         configuration.logLoss = { StandardError.shared.loss }
         configuration.whenEnded = traces?.take
         configuration.fileAge = settings.keepFiles == 0 ? nil : .seconds(86_400 * settings.keepFiles)

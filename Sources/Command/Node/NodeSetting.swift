@@ -6,6 +6,8 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case gossip
     case advertise
     case readOnly = "read-only"
+    case httpCertificate = "http-certificate"
+    case httpCertificateKey = "http-certificate-key"
     case publicURL = "public-url"
     case data
     case work

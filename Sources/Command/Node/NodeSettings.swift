@@ -16,6 +16,10 @@ struct NodeSettings: Equatable, Sendable {
     var http: Address
     /// Where those are listened to who only look (TCP). Nil: nowhere.
     var readOnly: Address?
+    /// The file of the certificate for HTTPS, at `http` and `readOnly`. Nil: clients speak plainly.
+    var httpCertificate: String?
+    /// The file of its key: the same file, if it is not said.
+    var httpCertificateKey: String?
     /// What browsers call the node behind its proxies.
     var publicURL: [WebSite]
     /// Where other nodes are listened to (TCP). `127.0.0.1:9000`
@@ -30,6 +34,8 @@ struct NodeSettings: Equatable, Sendable {
     var work: String
     /// Nil: members are found by seeds, results are kept by the nodes only.
     var registry: RedisURL?
+    /// The file that has its address.
+    var registryFile: String?
     /// Gossip addresses to begin with; the host may be a name.
     var seeds: [Address]
     /// Nodes of another cluster are refused; also part of the registry's keys. `default`
@@ -90,6 +96,7 @@ extension NodeSettings {
         http = reader.listening(.http, standard: Address(host: "127.0.0.1", port: 8000))
         readOnly =
             reader.isSaid(.readOnly) ? reader.listening(.readOnly, standard: Address(host: "127.0.0.1", port: 0)) : nil
+        (httpCertificate, httpCertificateKey) = reader.certificate()
         publicURL = reader.list(.publicURL, "http://HOST or https://HOST, with a port if it is not the usual one") {
             WebSite($0)
         }
@@ -98,7 +105,7 @@ extension NodeSettings {
         advertise = reader.advertised(standard: peer.host)
         data = reader.folder(.data, standard: "apus-data/\(name)")
         work = reader.folder(.work, standard: data + "/work")
-        registry = reader.registry()
+        (registryFile, registry) = reader.registry()
         seeds = reader.list(.seeds, "HOST:PORT") { Address($0).flatMap { $0.port > 0 ? $0 : nil } }
         cluster = reader.value(.cluster, standard: "default", "1 to 63 of a-z 0-9 . _ -, the first a letter or digit") {
             NodeName.isValid($0) ? $0 : nil
@@ -153,6 +160,8 @@ extension NodeSettings {
             case .name: (setting, name.rawValue)
             case .http: (setting, http.description)
             case .readOnly: (setting, readOnly?.description ?? "-")
+            case .httpCertificate: (setting, httpCertificate ?? "-")
+            case .httpCertificateKey: (setting, httpCertificateKey ?? "-")
             case .publicURL:
                 (setting, publicURL.isEmpty ? "-" : publicURL.map(\.description).joined(separator: ","))
             case .peer: (setting, peer.description)
@@ -160,7 +169,7 @@ extension NodeSettings {
             case .advertise: (setting, advertise)
             case .data: (setting, data)
             case .work: (setting, work)
-            case .registry: (setting, registry?.description ?? "-")
+            case .registry: (setting, registryFile ?? registry?.description ?? "-")
             case .seeds: (setting, seeds.isEmpty ? "-" : seeds.map(\.description).joined(separator: ","))
             case .cluster: (setting, cluster)
             case .slots: (setting, String(slots))

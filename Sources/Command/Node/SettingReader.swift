@@ -77,14 +77,39 @@ struct SettingReader {
         return String(cString: path)
     }
 
-    mutating func registry() -> RedisURL? {
-        guard let said = sources.values[.registry] else { return nil }
-        do throws(RedisURL.Invalid) {
-            return try RedisURL(said.text)
+    /// An address, or the name of a file that has it. A password is told in no message.
+    mutating func registry() -> (file: String?, url: RedisURL?) {
+        guard let said = sources.values[.registry] else { return (nil, nil) }
+        // What is no file is read as an address, whose message says what is expected.
+        let file = !said.text.contains("://") && access(said.text, F_OK) == 0 ? said.text : nil
+        do {
+            let text = try file.map { String(decoding: try WatchedFiles(paths: [$0]).read()[0], as: UTF8.self).trimmed }
+            let url = try RedisURL(text ?? said.text)
+            for (name, path) in url.tls?.files ?? [] where access(path, R_OK) != 0 {
+                complain("\(said.origin): the file \"\(path)\" of `\(name)` cannot be read")
+            }
+            return (file, url)
         } catch {
-            complain("\(said.origin): \(error)")
-            return nil
+            let other = file == nil && !said.text.contains("://") ? ", or a file that has it" : ""
+            complain("\(said.origin): \(file.map { "`\($0)`, " } ?? "")\(error)\(other)")
+            return (file, nil)
         }
+    }
+
+    /// Only the names: the files are read by the node that runs, and not by the processes of its attempts.
+    mutating func certificate() -> (certificate: String?, key: String?) {
+        let paths = [NodeSetting.httpCertificate, .httpCertificateKey].map { setting -> String? in
+            guard let said = sources.values[setting], !said.text.isEmpty else { return nil }
+            guard !said.text.contains("-----BEGIN") else {
+                complain("\(said.origin): expected the name of a file, and not what is in it")
+                return nil
+            }
+            return said.text
+        }
+        if paths[0] == nil, paths[1] != nil {
+            complain("\(NodeSetting.httpCertificateKey.flag) needs \(NodeSetting.httpCertificate.flag) FILE")
+        }
+        return (paths[0], paths[1] ?? paths[0])
     }
 
     /// The name of a file, or the secrets themselves where others do not see them. They are told in no message.

@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusRegistry
 
 /// What was said about a node's settings, before any of it is understood: one value and its origin for each setting.
 ///
@@ -17,6 +18,12 @@ struct SettingSources: Sendable {
         if let file { read(file.text, path: file.path) }
         read(environment)
         for (setting, text) in flags { values[setting] = (text, .flag(setting.flag)) }
+        // Dropped: `SettingReader` tells what is wrong with the address.
+        if let text = flags[.registry], (try? RedisURL(text))?.password != nil {
+            warnings.append(
+                "\(NodeSetting.registry.flag) has a password, and every user of the machine can read what a command is called "
+                    + "with: give the name of a file that has the address, or \(NodeSetting.registry.environmentName)")
+        }
     }
 
     /// Lines of `key = value`; blank lines and those that begin with `#` are skipped. Keys may be written with `_` for `-`.

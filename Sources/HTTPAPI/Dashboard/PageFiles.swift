@@ -40,7 +40,7 @@ extension API {
     /// `GET /`
     func dashboard(_ request: APIRequest) async throws -> Response {
         var response = try pageFile("index.html", request)
-        response.headers[.contentSecurityPolicy] = Self.policy(await service.clientAddresses(), pages.sites)
+        response.headers[.contentSecurityPolicy] = policy(await service.clientAddresses())
         return response
     }
 
@@ -60,10 +60,10 @@ extension API {
     }
 
     /// The page speaks with members alone, and goes on at another one when its own is gone.
-    private static func policy(_ members: [Address], _ sites: [WebSite]) -> String {
+    private func policy(_ members: [Address]) -> String {
         // `'self'` covers the scheme of WebSockets in newer browsers only, so the page's own node is among the members.
-        let places = Set(members.map { "http://\($0) ws://\($0)" } + sites.map { "\($0) ws\("\($0)".dropFirst(4))" })
-            .sorted().joined(separator: " ")
+        let origins = members.map { "\(isSecure ? "https" : "http")://\($0)" } + pages.sites.map(\.description)
+        let places = Set(origins.map { "\($0) ws\($0.dropFirst(4))" }).sorted().joined(separator: " ")
         return "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self' \(places); "
             + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
     }

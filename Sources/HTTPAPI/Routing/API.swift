@@ -13,6 +13,8 @@ struct API: Sendable {
     var pages = PageGuard()
     /// For those who only look: changes are refused.
     var isReadOnly = false
+    /// Clients speak HTTPS to this node. The others are taken to be as it is.
+    var isSecure = false
     /// As in `ServerSettings`.
     var quietTime = ServerSettings().quietTime
     /// Nil: nobody can listen, since there is no server.

@@ -19,21 +19,24 @@ public struct APIServer: Sendable {
     ///   - address: where to listen; port 0 lets the system choose.
     ///   - sites: what browsers call the node behind its proxies.
     ///   - isReadOnly: refuses whatever would change something.
+    ///   - isSecure: `network` speaks TLS.
     ///   - gate: the same for all addresses of a node; nil: this is its only one.
     ///   - sibling: another address of the same node. Their requests are counted together.
     public init(
         service: any ClusterService, address: Address, on network: any StreamNetwork, scheduler: any Scheduler,
         settings: ServerSettings = ServerSettings(), sites: [WebSite] = [], isReadOnly: Bool = false,
-        gate: TokenGate? = nil, sibling: APIServer? = nil, logger: Logger
+        isSecure: Bool = false, gate: TokenGate? = nil, sibling: APIServer? = nil, logger: Logger
     ) {
         var api = API(service: service, clock: wallClock, logger: logger)
         api.pages = PageGuard(listeningOn: address, sites: sites)
         api.gate = gate ?? TokenGate(service, addresses: [address])
         api.isReadOnly = isReadOnly
         api.quietTime = settings.quietTime
+        api.isSecure = isSecure
         if let sibling { api.requests = sibling.requests }
         requests = api.requests
-        api.events = EventHub(service, isReadOnly: isReadOnly, quietTime: settings.quietTime, on: scheduler)
+        api.events = EventHub(
+            service, isReadOnly: isReadOnly, isSecure: isSecure, quietTime: settings.quietTime, on: scheduler)
         let responder = APIResponder(api: api, routes: RouteTable(Route.all))
         self.address = address
         self.logger = logger

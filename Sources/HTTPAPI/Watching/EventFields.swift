@@ -5,13 +5,13 @@ import ApusService
 // What stands in the events of each kind.
 
 extension JSONObjectWriter<StreamEvent.Field> {
-    mutating func hello(_ pulse: ClusterPulse, interval: Duration, isResumed: Bool) {
+    mutating func hello(_ pulse: ClusterPulse, interval: Duration, isResumed: Bool, scheme: String) {
         put(.now, pulse.at)
         put(.cluster, pulse.cluster)
         put(.clusterID, pulse.clusterID?.description)
         put(.interval, interval.secondsValue)
         put(.resumed, isResumed)
-        put(.members, pulse.members.map(MemberAddress.init))
+        put(.members, pulse.members.map { MemberAddress(member: $0, scheme: scheme) })
     }
 
     mutating func change(_ change: ClusterChange) {
@@ -64,13 +64,14 @@ extension JSONObjectWriter<StreamEvent.Field> {
 
 private struct MemberAddress: JSONWritable {
     let member: ClusterPulse.Member
+    let scheme: String
 
     enum CodingKeys: String, CodingKey { case name, http, ready }
 
     func write(to json: inout JSONWriter) {
         json.object(CodingKeys.self) { object in
             object.put(.name, member.name.rawValue)
-            object.put(.http, "http://\(member.http)")
+            object.put(.http, "\(scheme)://\(member.http)")
             object.put(.ready, member.state == .alive)
         }
     }

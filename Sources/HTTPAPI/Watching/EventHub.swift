@@ -11,6 +11,8 @@ import DequeModule
 final class EventHub: @unchecked Sendable {
     private let service: any ClusterService
     private let isReadOnly: Bool
+    /// Of the addresses of members.
+    private let scheme: String
     private let quietTime: Duration
     private let scheduler: any Scheduler
     private var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: connections.
@@ -43,12 +45,14 @@ final class EventHub: @unchecked Sendable {
 
     /// - Parameter quietTime: after so long without an event each client gets a sign that somebody is there.
     init(
-        _ service: any ClusterService, isReadOnly: Bool = false, quietTime: Duration = ServerSettings().quietTime,
+        _ service: any ClusterService, isReadOnly: Bool = false, isSecure: Bool = false,
+        quietTime: Duration = ServerSettings().quietTime,
         on scheduler: any Scheduler
     ) {
         self.quietTime = quietTime
         self.service = service
         self.isReadOnly = isReadOnly
+        scheme = isSecure ? "https" : "http"
         self.scheduler = scheduler
     }
 
@@ -95,7 +99,7 @@ final class EventHub: @unchecked Sendable {
             let missed = last.flatMap { self.missed(since: $0.number) }
             client.send(
                 event(.hello) {
-                    $0.hello(pulse, interval: interval, isResumed: missed != nil)
+                    $0.hello(pulse, interval: interval, isResumed: missed != nil, scheme: scheme)
                     $0.put(.readOnly, isReadOnly)
                 })
             if let missed { for event in missed { client.send(event) } }
@@ -123,7 +127,7 @@ final class EventHub: @unchecked Sendable {
         event(.bye) { object in
             object.put(.reason, "the node ends")
             let others = (pulse?.members ?? []).filter { $0.state == .alive && $0.name != self.service.nodeName }
-            object.put(.tryOthers, others.map { "http://\($0.http)" })
+            object.put(.tryOthers, others.map { "\(self.scheme)://\($0.http)" })
         }
     }
 

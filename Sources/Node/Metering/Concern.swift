@@ -15,6 +15,7 @@ struct Concern: Equatable, Sendable {
         case fullResults = "full_results"
         case shortResults = "short_results"
         case workFiles = "work_files"
+        case certificate
         case fullDisk = "full_disk"
         case slowDisk = "slow_disk"
         case wrongClock = "wrong_clock"
@@ -55,6 +56,10 @@ extension OwnedQueue {
             (.refusedCopy, complaints), (.fullTable, complaintsOfTables), (.missedSchedule, scheduleComplaints),
             (.missingLink, linkComplaints), (.fullResults, results.full), (.shortResults, results.short),
             (.workFiles, [node.workFiles?.complaint(of: node.name)]),
+            (
+                .certificate,
+                node.configuration.certificate?().complaints(of: node.name, at: node.scheduler.timestamp) ?? []
+            ),
             (
                 .fullDisk,
                 [node.ledgers.isFull ? "no room for the journal: no new tasks are taken" : nil]

@@ -179,6 +179,9 @@ extension NodeService {
             .split(
                 "apus_work_bytes", .gauge, "Files that tasks have left in the work folder.", by: "folder",
                 (node.workFiles?.sizes.bytes ?? []).map { ($0.folder, Double($0.bytes)) }),
+            .gauge(
+                "apus_certificate_end_timestamp_seconds", "When the certificate of HTTPS ends; missing without one.",
+                (node.configuration.certificate?()).map { Double($0.ends.milliseconds / 1000) }),
             .gauge("apus_disk_full", "Whether the journal has no room.", figures.journal.isFull),
             .gauge("apus_result_bytes", "What the large results take that this node keeps.", figures.files.bytes),
             .gauge("apus_result_limit_bytes", "What they may take on its disk now.", figures.files.limit),

@@ -62,7 +62,8 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
                 throw failure("no answer within \(HandlerLimits.mailAnswer.milliseconds / 1000) s")
             case .timedOut(sent: true): throw failure("it has the mail, and does not say whether it takes it")
             case .unknownHost: throw failure("the host is not known")
-            case .refused(_, let reason), .unreachable(let reason), .broken(let reason): throw failure(reason)
+            case .refused(_, let reason), .unreachable(let reason), .insecure(let reason), .broken(let reason):
+                throw failure(reason)
             }
         }
         switch reply {

@@ -62,7 +62,7 @@ public final class OutboundHTTP: Sendable {
                 type: "http_timeout",
                 message: "\(what): no answer within \(Double(limit.milliseconds) / 1000) s", isRetryable: true)
         case .unknownHost: return unreachable("the host is not known")
-        case .unreachable(let reason), .broken(let reason): return unreachable(reason)
+        case .unreachable(let reason), .insecure(let reason), .broken(let reason): return unreachable(reason)
         case .cancelled: return unreachable("the node ends")
         }
     }

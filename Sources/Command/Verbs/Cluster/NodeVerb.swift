@@ -28,6 +28,16 @@ struct NodeVerb: AsyncParsableCommand {
     var readOnly: String?
 
     @Option(
+        help: """
+            A file with a certificate and its chain, in PEM: clients speak HTTPS then. It is read again every 10 s, and at \
+            SIGHUP. (default: none)
+            """)
+    var httpCertificate: String?
+
+    @Option(help: "The file with its private key. (default: as --http-certificate)")
+    var httpCertificateKey: String?
+
+    @Option(
         name: .customLong("public-url"),
         help: """
             What browsers call this node behind a proxy, such as https://queue.example.com; several are separated by commas. \
@@ -54,7 +64,11 @@ struct NodeVerb: AsyncParsableCommand {
     @Option(help: "Folder where handlers read and write files. (default: work in the data folder)")
     var work: String?
 
-    @Option(help: "redis://HOST:PORT/DATABASE, for discovery and results. (default: none)")
+    @Option(
+        help: """
+            redis://HOST:PORT/DATABASE, for discovery and results; rediss:// for TLS; or a file with such an address. \
+            (default: none)
+            """)
     var registry: String?
 
     @Option(help: "Gossip addresses of other nodes, HOST:PORT, separated by commas. (default: none)")
@@ -161,7 +175,7 @@ struct NodeVerb: AsyncParsableCommand {
     var flags: [NodeSetting: String] {
         let said: [NodeSetting: String?] = [
             .name: name, .http: http, .readOnly: readOnly, .publicURL: publicURL, .peer: peer, .gossip: gossip,
-            .advertise: advertise,
+            .advertise: advertise, .httpCertificate: httpCertificate, .httpCertificateKey: httpCertificateKey,
             .data: data, .work: work,
             .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .queues: queues, .sync: sync,
             .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,

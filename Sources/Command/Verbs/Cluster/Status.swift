@@ -68,7 +68,7 @@ struct Status: AsyncParsableCommand {
     private static func answer(_ client: ClusterClient) async throws -> ClusterClient.Answer? {
         do {
             return try await client.first("/api/cluster") { $0.status == 200 }
-        } catch let failure as CommandFailure where failure.code == 2 {
+        } catch let failure as CommandFailure where failure.code == 2 && !failure.isOfTLS {
             return nil
         }
     }

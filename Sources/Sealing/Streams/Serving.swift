@@ -1,0 +1,109 @@
+import ApusCCrypto
+public import ApusEventLoop
+public import ApusPrimitives
+
+/// A certificate and its key, ready to serve HTTPS: TLS 1.2 and 1.3, with forward secrecy.
+public struct ServerCertificate: Sendable {
+    public let begins: Timestamp
+    public let ends: Timestamp
+    let context: TLSContext
+
+    /// The dates are not looked at.
+    /// - Parameters:
+    ///   - chain: PEM: the own certificate, then those that lead to its authority.
+    ///   - key: PEM, not encrypted.
+    public init(chain: [UInt8], key: [UInt8]) throws(TLSFailure) {
+        context = try TLSContext(lowestVersion: TLS1_2_VERSION, groups: "X25519:P-256:P-384")
+        try TLSFailure.check(SSL_CTX_set_cipher_list(context.pointer, "ECDHE+AESGCM:ECDHE+CHACHA20"))
+        (begins, ends) = try context.show(chain, key: key)
+        SSL_CTX_set_alpn_select_cb(
+            context.pointer,
+            { _, chosen, length, offered, count, _ in
+                // Each name has its length before it (RFC 7301).
+                var rest = UnsafeBufferPointer(start: offered, count: Int(count))[...]
+                while let size = rest.popFirst() {
+                    if rest.prefix(Int(size)).elementsEqual("http/1.1".utf8) {
+                        chosen?.pointee = offered?.advanced(by: rest.startIndex)
+                        length?.pointee = size
+                        return SSL_TLSEXT_ERR_OK
+                    }
+                    rest = rest.dropFirst(Int(size))
+                }
+                return SSL_TLSEXT_ERR_NOACK
+            }, nil)
+    }
+}
+
+extension SecureNetwork {
+    /// For HTTPS. It only listens.
+    /// - Parameter certificate: asked on the loop for each handshake. Connections keep the one that they began with.
+    public convenience init(
+        serving certificate: @escaping @Sendable () -> ServerCertificate, over below: any StreamNetwork,
+        scheduler: any Scheduler
+    ) {
+        self.init(Serving(certificate, scheduler: scheduler), over: below, scheduler: scheduler)
+    }
+}
+
+/// The role of a server for clients.
+///
+/// A handshake takes the loop 1 to 4 ms, and anybody can ask for one. So they begin at a bounded pace, in the order of their coming.
+///
+/// `@unchecked`: only touched on the loop.
+final class Serving: TLSRole, @unchecked Sendable {
+    /// 100 handshakes a second.
+    static let pace = Duration.milliseconds(10)
+    /// So many may begin at once after a rest.
+    static let burst = 10
+
+    let patience: Duration? = .seconds(10)
+    private let certificate: @Sendable () -> ServerCertificate
+    private let scheduler: any Scheduler
+    /// When the handshakes so far would all have begun, at the pace.
+    private var paidUntil = Instant.zero
+    private var waiting: [SecureStream] = []
+    private var isTimerSet = false
+
+    init(_ certificate: @escaping @Sendable () -> ServerCertificate, scheduler: any Scheduler) {
+        self.certificate = certificate
+        self.scheduler = scheduler
+    }
+
+    func accept() throws(TLSFailure) -> TLSSession { try TLSSession(certificate().context, isDialler: false) }
+
+    func acceptPlain(from remote: Address?) -> PlainWelcome {
+        let body =
+            #"{"type":"/docs#malformed-request","title":"The request is not encrypted","status":400,"#
+            + #""detail":"this port speaks TLS: begin its address with https://"}"#
+        let head =
+            "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nCache-Control: no-store\r\n"
+            + "Content-Length: \(body.utf8.count)\r\nConnection: close\r\n\r\n"
+        return .answered(Array((head + body).utf8))
+    }
+
+    func admits(_ stream: SecureStream) -> Bool {
+        if waiting.isEmpty, takeTurn() { return true }
+        waiting.append(stream)
+        admitLater()
+        return false
+    }
+
+    private func takeTurn() -> Bool {
+        let now = scheduler.now
+        guard paidUntil <= now + Self.pace * (Self.burst - 1) else { return false }
+        paidUntil = max(paidUntil, now) + Self.pace
+        return true
+    }
+
+    private func admitLater() {
+        guard !isTimerSet, !waiting.isEmpty else { return }
+        isTimerSet = true
+        _ = scheduler.schedule(after: Self.pace) { [self] in
+            isTimerSet = false
+            waiting.removeAll { !$0.isWaiting }
+            // Slow handshakes earn further turns while they run, and would never let the loop go on.
+            for _ in 0..<Self.burst where !waiting.isEmpty && takeTurn() { waiting.removeFirst().admit() }
+            admitLater()
+        }
+    }
+}

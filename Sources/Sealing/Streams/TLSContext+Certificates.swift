@@ -1,0 +1,80 @@
+import ApusCCrypto
+import ApusPrimitives
+import Glibc
+
+extension TLSContext {
+    /// Has connections show a certificate. Either text may have other things, too, so one file can serve as both.
+    /// - Parameters:
+    ///   - chain: PEM: the own certificate, then those that lead to its authority.
+    ///   - key: PEM, not encrypted.
+    /// - Returns: from when and until when the own certificate is valid.
+    func show(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> (begins: Timestamp, ends: Timestamp) {
+        let certificates = try Certificates(chain, called: "the certificate's file")
+        defer { withExtendedLifetime(certificates) {} }
+        let own = certificates.all[0]
+        // Without a callback OpenSSL would ask the terminal for a passphrase.
+        guard let secret = Self.reading(key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) }) else {
+            ERR_clear_error()
+            throw TLSFailure("the key's file has no whole private key in PEM, or one with a passphrase")
+        }
+        defer { EVP_PKEY_free(secret) }
+        guard X509_check_private_key(own, secret) == 1 else {
+            ERR_clear_error()
+            throw TLSFailure("the key is not that of the first certificate in the file")
+        }
+        try TLSFailure.check(SSL_CTX_use_certificate(pointer, own))
+        try TLSFailure.check(SSL_CTX_use_PrivateKey(pointer, secret))
+        for other in certificates.all.dropFirst() { try TLSFailure.check(apus_tls_add_to_chain(pointer, other)) }
+        return (try Self.time(X509_get0_notBefore(own)), try Self.time(X509_get0_notAfter(own)))
+    }
+
+    /// Has connections accept only certificates of these authorities.
+    /// - Parameter authorities: PEM; nil: those of the system.
+    func believe(_ authorities: [UInt8]?) throws(TLSFailure) {
+        SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
+        guard let authorities else { return try TLSFailure.check(SSL_CTX_set_default_verify_paths(pointer)) }
+        let certificates = try Certificates(authorities, called: "the authority's file")
+        let store = SSL_CTX_get_cert_store(pointer)
+        for one in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, one)) }
+        withExtendedLifetime(certificates) {}
+        // Who is named is believed, also if he is no root.
+        try TLSFailure.check(X509_STORE_set_flags(store, UInt(X509_V_FLAG_PARTIAL_CHAIN)))
+    }
+
+    private static func time(_ time: UnsafePointer<ASN1_TIME>?) throws(TLSFailure) -> Timestamp {
+        var parts = tm()
+        try TLSFailure.check(ASN1_TIME_to_tm(time, &parts))
+        return Timestamp(milliseconds: Int64(timegm(&parts)) * 1000)
+    }
+
+    fileprivate static func reading<Value>(_ text: [UInt8], _ read: (OpaquePointer) -> Value?) -> Value? {
+        text.withUnsafeBytes { bytes in
+            guard let bio = BIO_new_mem_buf(bytes.baseAddress, Int32(clamping: bytes.count)) else { return nil }
+            defer { BIO_free(bio) }
+            return read(bio)
+        }
+    }
+}
+
+/// All certificates of a text in PEM: one at least.
+private final class Certificates {
+    let all: [OpaquePointer]
+
+    init(_ text: [UInt8], called name: String) throws(TLSFailure) {
+        ERR_clear_error()
+        all =
+            TLSContext.reading(text) { bio in
+                Array(AnyIterator { PEM_read_bio_X509(bio, nil, { _, _, _, _ in -1 }, nil) })
+            } ?? []
+        // Reading ends with an error in any case: at the end of the text, with this one.
+        let isAtEnd = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE
+        ERR_clear_error()
+        // OpenSSL takes half of a first line for a comment.
+        let last = text.split(separator: UInt8(ascii: "\n")).last ?? []
+        let isCut = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
+        guard text.isEmpty || isAtEnd, !isCut else { throw TLSFailure("\(name) is cut off, or damaged") }
+        guard !all.isEmpty else { throw TLSFailure("\(name) has no certificate in PEM") }
+    }
+
+    deinit { for one in all { X509_free(one) } }
+}
