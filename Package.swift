@@ -197,40 +197,44 @@ let package = Package(
                 "ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer", "ApusService",
                 "ApusAPIModel", "ApusHTTPAPI",
                 httpTypes,
-                logging,
+                logging, "ApusMutator",
             ], exclude: ["Golden", "Released"]),
 
-        tests("PrimitivesTests", ["ApusPrimitives"]),
+        // Makes inputs for the tests of parsers.
+        .target(name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Mutator", swiftSettings: strict),
+        tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
         tests("DigestsTests", ["ApusDigests"]),
         tests("SealingTests", ["ApusPrimitives", "ApusEventLoop", "ApusSealing"]),
         tests(
             "WebServerTests",
-            ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes]),
+            ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes, "ApusMutator"]),
         tests("MembershipTests", ["ApusPrimitives", "ApusMembership"]),
         tests("ViewsTests", ["ApusPrimitives", "ApusViews"]),
         tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", collections]),
         tests("WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
-        tests("SchedulesTests", ["ApusPrimitives", "ApusSchedules"]),
+        tests("SchedulesTests", ["ApusPrimitives", "ApusSchedules", "ApusMutator"]),
         tests(
-            "WireTests", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWire"],
+            "WireTests",
+            ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusMutator"],
             exclude: ["Formats"]),
         tests("EventLoopTests", ["ApusPrimitives", "ApusEventLoop"]),
         tests(
             "NodeTests",
             [
                 "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusPeers", "ApusNodeCore",
-                logging,
+                logging, "ApusMutator",
             ]),
-        tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal"]),
-        tests("RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry"]),
+        tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
+        tests("RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator"]),
         tests(
             "TaskHandlersTests",
             [
                 "ApusTaskHandlers", "ApusTaskExecution", "ApusTaskLedger", "ApusPrimitives", "ApusEventLoop",
                 "ApusWebServer", "ApusWebClient",
-                "ApusCImages", httpTypes,
+                "ApusCImages", httpTypes, "ApusMutator",
             ]),
-        tests("PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers", "ApusSealing"]),
+        tests(
+            "PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers", "ApusSealing", "ApusMutator"]),
     ]
 )
 

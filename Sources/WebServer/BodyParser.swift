@@ -98,10 +98,9 @@ struct BodyParser {
 
     /// The next line without its end; nil if it has not come whole.
     private func line(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
-        guard let end = bytes.firstIndex(of: 10) else {
-            guard bytes.count <= Self.lineBytes else { throw .malformed("a line between chunks is too long") }
-            return nil
-        }
+        let end = bytes.firstIndex(of: 10) ?? bytes.endIndex
+        guard end - bytes.startIndex <= Self.lineBytes else { throw .malformed("a line between chunks is too long") }
+        guard end < bytes.endIndex else { return nil }
         guard end > bytes.startIndex, bytes[end - 1] == 13 else { throw .malformed("a line ends with CR LF") }
         defer { bytes = bytes[(end + 1)...] }
         return bytes[..<(end - 1)]

@@ -20,7 +20,8 @@ struct HeadParser {
                 throw .malformed("a line ends with CR LF")
             }
             searched = max(0, bytes.count - 3)
-            try judgeLength(text)
+            // Its last three bytes may be of the empty line, which does not count.
+            try judgeLength(text.dropLast(3))
             return nil
         }
         searched = 0

@@ -52,6 +52,13 @@ struct Routes: Sendable {
         return Answer(status: response.status.code, headers: response.headers, body: response.body)
     }
 
+    /// A body that need not be text.
+    func send(_ method: HTTPRequest.Method, _ path: String, _ body: [UInt8]) async -> Answer {
+        let head = RequestHead(method, path, headers: [.contentType: "application/json"])
+        let response = await responder.respond(to: Request(head, body: body))
+        return Answer(status: response.status.code, headers: response.headers, body: response.body)
+    }
+
     func submit(_ body: String, to path: String = "/api/tasks", headers: HTTPFields = [:]) async throws -> Answer {
         try await self(.post, path, headers: headers, body: body)
     }

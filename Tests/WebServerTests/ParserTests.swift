@@ -5,7 +5,7 @@ import Testing
 @testable import ApusWebServer
 
 /// What a connection makes of a stream of bytes: every request, or the fault that ends it.
-private struct Reader {
+struct RequestReader {
     var heads: HeadParser
     var limits = ServerLimits()
     var input: ArraySlice<UInt8> = []
@@ -35,7 +35,7 @@ private struct Reader {
 
 @Suite struct ParserTests {
     private static func read(_ text: String) throws(RequestFault) -> [(RequestHead, [UInt8])] {
-        var reader = Reader()
+        var reader = RequestReader()
         try reader.take(text.utf8)
         return reader.requests
     }
@@ -174,7 +174,7 @@ private struct Reader {
             }
             stream += (Bool.random(using: &random) ? "0\r\n\r\n" : "00\r\nTrailer: t\r\n\r\n").utf8
         }
-        var reader = Reader()
+        var reader = RequestReader()
         var rest = stream[...]
         while !rest.isEmpty {
             let count = Int.random(in: 1...(seed < 30 ? 3 : 400), using: &random)
@@ -200,7 +200,7 @@ private struct Reader {
             default: stream.insert(UInt8.random(in: 0...64, using: &random), at: index)
             }
         }
-        var reader = Reader()
+        var reader = RequestReader()
         do throws(RequestFault) {
             for byte in stream { try reader.take([byte]) }
         } catch {

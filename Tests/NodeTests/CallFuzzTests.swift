@@ -1,0 +1,61 @@
+import ApusMutator
+import ApusPeers
+import ApusPrimitives
+import ApusWire
+import Testing
+
+@testable import ApusNodeCore
+
+/// Each message between nodes by its tag, and its reply: what is accepted is written and read again.
+@Suite struct CallFuzzTests {
+    /// Finds valid bodies without knowing their layout: a byte stays if the codec then only asks for more.
+    private func samples<Value>(of codec: Codec<Value>) -> [[UInt8]] {
+        var random = Mutator([[]])
+        let likely: [UInt8] = [0, 0, 0, 0, 1, 1, 1, 1, 2, 3, 4, 5, 0x61]
+        var found: [[UInt8]] = []
+        var bytes: [UInt8] = []
+        for _ in 0..<1500 where found.count < 8 {
+            do throws(WireError) {
+                _ = try codec.value(of: Frame(1, bytes), at: .zero)
+                found.append(bytes)
+                bytes = []
+            } catch {
+                if error != .truncated { bytes.removeLast(min(bytes.count, max(1, random.number(below: 4)))) }
+                bytes.append(likely[random.number(below: likely.count)])
+            }
+        }
+        return found
+    }
+
+    private func accepted<Value>(by codec: Codec<Value>, _ tag: MessageTag) async -> Int {
+        func rewritten(_ bytes: [UInt8]) -> [UInt8]? {
+            (try? codec.value(of: Frame(tag.rawValue, bytes), at: .zero)).map { codec.frame(tag, $0, at: .zero).body }
+        }
+        var mutator = Mutator(samples(of: codec) + [[]])
+        return await mutator.run(100) { bytes in
+            guard let again = rewritten(bytes) else { return false }
+            #expect(rewritten(again) == again, "\(tag), \(Value.self): \(bytes)")
+            return true
+        }
+    }
+
+    @Test func whatIsAcceptedIsWrittenAndReadAgain() async {
+        var counts: [Int] = []
+        func fuzz<Request, Reply>(_ call: Call<Request, Reply>) async -> MessageTag {
+            counts += await [accepted(by: call.request, call.tag), accepted(by: call.reply, call.tag)]
+            return call.tag
+        }
+        let tags: [MessageTag] = await [
+            fuzz(.append), fuzz(.copy), fuzz(.offer), fuzz(.positions), fuzz(.ship), fuzz(.lookup), fuzz(.list),
+            fuzz(.groups), fuzz(.inspect), fuzz(.cancel), fuzz(.recall), fuzz(.wish), fuzz(.sweep), fuzz(.forward),
+            fuzz(.keyed), fuzz(.extend), fuzz(.workflow), fuzz(.parents), fuzz(.parentsEnded), fuzz(.grant),
+            fuzz(.holds), fuzz(.claim), fuzz(.steal), fuzz(.began), fuzz(.report), fuzz(.settled), fuzz(.noted),
+            fuzz(.serves), fuzz(.stop), fuzz(.suspects), fuzz(.visit), fuzz(.finish), fuzz(.note), fuzz(.expect),
+            fuzz(.ready), fuzz(.types), fuzz(.keep), fuzz(.read), fuzz(.scrub), fuzz(.needed), fuzz(.doubt),
+            fuzz(.status), fuzz(.order), fuzz(.schedules), fuzz(.pushPull), fuzz(.permit), fuzz(.installed),
+            fuzz(.evidence), fuzz(.view), fuzz(.pulse), fuzz(.moments), fuzz(.detour),
+        ]
+        #expect(Set(tags) == Set(MessageTag.allCases), "each message is named above")
+        #expect(counts.count { $0 > 0 } > counts.count / 2, "\(counts)")
+    }
+}
