@@ -1,4 +1,4 @@
-"""Many clients of one node at once: some wait for a task, others send and read slowly."""
+"""Many clients of one node at once: some wait for a task, some send and read slowly, and some say nothing."""
 
 import asyncio
 import json
@@ -14,10 +14,16 @@ class Crowd:
         self.answered: list[float] = []
         self.accepted = 0
         self.failed = 0
+        # Idle connections that are open now, and how many the node has ended.
+        self.idle = 0
+        self.sent_away = 0
 
-    async def run(self, waiting: int, slow: int) -> None:
+    async def run(self, waiting: int, slow: int, idle: int = 0) -> None:
         polls = [asyncio.create_task(self.wait()) for _ in range(waiting)]
         others = [asyncio.create_task(self.trickle()) for _ in range(slow)]
+        for _ in range(idle):
+            others.append(asyncio.create_task(self.say_nothing()))
+            await asyncio.sleep(0)
         await asyncio.gather(*polls)
         for other in others:
             other.cancel()
@@ -45,6 +51,15 @@ class Crowd:
             self.answered.append(time.time())
         else:
             self.failed += 1
+
+    async def say_nothing(self) -> None:
+        """Comes again five seconds after it was sent away, so the node stays full."""
+        while True:
+            self.idle += 1
+            await self.ask([])
+            self.idle -= 1
+            self.sent_away += 1
+            await asyncio.sleep(5)
 
     async def trickle(self) -> None:
         body = json.dumps({"task_type": "noop", "payload": "x" * 97}).encode()

@@ -30,7 +30,7 @@ struct ConnectionClock {
 
     private let settings: ServerSettings
     private(set) var phase = Phase.idle
-    private var since: Instant
+    private(set) var since: Instant
 
     init(_ settings: ServerSettings, at now: Instant) {
         self.settings = settings

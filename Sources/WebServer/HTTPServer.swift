@@ -19,8 +19,7 @@ public final class HTTPServer: @unchecked Sendable {
     private var listener: (any StreamListener)?
     /// Also those that linger.
     private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `Settings.connections`.
-    private var count = 0
-    private var receivingBytes = 0
+    let admission: Admission
     private var room: AnswerRoom
     private var roomTimer: (any ScheduledAction)?
     /// Connections that wait for the rest of a request that has its answer.
@@ -40,6 +39,7 @@ public final class HTTPServer: @unchecked Sendable {
         self.network = network
         self.scheduler = scheduler
         self.settings = settings
+        admission = Admission(settings)
         room = AnswerRoom(limit: settings.limits.answersBytes)
         self.isQuick = isQuick
         self.describe = describe
@@ -90,12 +90,8 @@ public final class HTTPServer: @unchecked Sendable {
     private func accept(_ stream: any ByteStream, from host: String?) {
         let connection = ServerConnection(stream, from: host, server: self)
         connections[ObjectIdentifier(connection)] = connection
-        count += 1
-        if count <= settings.connections { connection.start() } else { connection.refuse() }
+        if admission.admit(connection, at: scheduler.now) { connection.start() } else { connection.refuse() }
     }
-
-    /// Not counted from here on: it is bounded by time, and must not keep a new client out.
-    func left(_ connection: ServerConnection) { count -= 1 }
 
     /// Whether one more may wait for the rest of its request. It says so when it does not any more.
     func beginBodyLinger() -> Bool {
@@ -119,18 +115,6 @@ public final class HTTPServer: @unchecked Sendable {
         if date.second != second { date = (second, Timestamp(milliseconds: Int64(second) * 1000).httpDate) }
         return date.text
     }
-
-    // MARK: Requests
-
-    /// - Returns: what has to be released; nil: there is no room now.
-    func reserve(_ bytes: Int) -> Int? {
-        guard bytes > settings.limits.smallBodyBytes else { return 0 }
-        guard receivingBytes + bytes <= settings.limits.bodiesBytes else { return nil }
-        receivingBytes += bytes
-        return bytes
-    }
-
-    func release(_ bytes: Int) { receivingBytes -= bytes }
 
     // MARK: Room for answers
 

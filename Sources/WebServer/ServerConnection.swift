@@ -16,7 +16,7 @@ import HTTPTypes
 final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private enum State {
         case head
-        case body(RequestHead, BodyParser, reserved: Int)
+        case body(RequestHead, BodyParser)
         case answering(RequestHead, ClientPresence)
         /// - Parameter hasMore: the client has not sent all of its request.
         case writing(isLast: Bool, hasMore: Bool = false)
@@ -34,9 +34,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         let isOfBody: Bool
     }
 
+    /// Where its client is.
+    let host: String?
     private let server: HTTPServer
     private let stream: any ByteStream
-    private let host: String?
     private var state = State.head
     private var clock: ConnectionClock
     private var timer: (any ScheduledAction)?
@@ -49,6 +50,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private var quietTimes = 0
     /// The answer has begun, and its route is still at work.
     private var hasBegun = false
+    /// It has given way: the answer that is being made is its last.
+    private var isGivingWay = false
     /// Its part of the server's room for answers.
     var heldBytes = 0
     /// How much of the answer the client had left when it last took something, and when that was seen.
@@ -63,7 +66,12 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     }
 
     private var now: Instant { server.scheduler.now }
+    /// No further request is read.
+    private var isEnding: Bool { hasClientFinished || isGivingWay || server.isEnding }
     var isClosed: Bool { if case .closed = state { true } else { false } }
+    var isIdle: Bool { clock.phase == .idle }
+    /// When it began what it does now.
+    var since: Instant { clock.since }
 
     func start() {
         stream.setDelegate(self)
@@ -76,6 +84,25 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         stream.setDelegate(self)
         stream.read(true)
         end(with: server.describe(.tooManyConnections))
+    }
+
+    /// Another client needs its place. A request that has reached its route is still answered, a long poll at once.
+    func giveWay() {
+        isGivingWay = true
+        switch state {
+        case .head where isIdle: linger()
+        case .head, .body: end(with: server.describe(.tooManyConnections))
+        case .answering(_, let client): client.left()
+        case .writing, .streaming: close()
+        case .lingering, .closed: break
+        }
+    }
+
+    /// Another client needs the room of its body. It is told so when it has sent the rest.
+    func dropBody() {
+        guard case .body(let head, var body) = state else { return }
+        body.isDropped = true
+        state = .body(head, body)
     }
 
     // MARK: ByteStreamDelegate
@@ -148,41 +175,33 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         if clock.phase == .idle { clock.enter(.head, at: now) }
         guard let (head, length) = try heads.parse(input) else { return false }
         input = input.dropFirst(length)
-        var body = try BodyParser(head, limit: server.settings.limits.bodyBytes)
-        // What comes in chunks does not say how much: it takes room as it grows.
-        let reserved = server.reserve(body.declared ?? 0)
-        body.isDropped = reserved == nil
+        let body = try BodyParser(head, limit: server.settings.limits.bodyBytes)
         if !body.isDone, input.isEmpty, !head.isOld, head.headers[.expect]?.lowercased() == "100-continue" {
             stream.write(Array("HTTP/1.1 100 Continue\r\n\r\n".utf8))
         }
         clock.enter(.body(0), at: now)
-        state = .body(head, body, reserved: reserved ?? 0)
+        state = .body(head, body)
         return true
     }
 
     private func readBody() throws(RequestFault) -> Bool {
-        guard case .body(let head, var body, var reserved) = state else { return false }
+        guard case .body(let head, var body) = state else { return false }
         // One owner, or each part that comes would copy the whole.
         state = .closed
         do throws(RequestFault) {
             try body.take(&input)
         } catch {
-            server.release(reserved)
             state = .head
             throw error
         }
-        if body.declared == nil, !body.isDropped, body.count > reserved {
-            server.release(reserved)
-            let room = server.reserve(min(2 * body.count, server.settings.limits.bodyBytes))
-            body.isDropped = room == nil
-            reserved = room ?? 0
-        }
+        // It takes room as it comes: to announce a large one costs a client nothing.
+        if !body.isDropped, !server.admission.keep(body.count, of: self) { body.isDropped = true }
         guard body.isDone else {
             clock.progressed(to: body.count)
-            state = .body(head, body, reserved: reserved)
+            state = .body(head, body)
             return false
         }
-        server.release(reserved)
+        server.admission.release(self)
         clock.enter(.answering, at: now)
         quietTimes = 0
         let client = ClientPresence(host: host) { [self, server] bytes, grant in
@@ -204,7 +223,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         guard case .answering(let head, let client) = state else { return hold(0) }
         if hasBegun { return end(response, of: head, or: client.beginning?.response) }
         if let begin = response.stream, head.method != .head { return beginStream(response, begin) }
-        let isLast = !head.isKeepAlive || hasClientFinished || server.isEnding
+        let isLast = !head.isKeepAlive || isEnding
         var response = response
         if head.method == .get, heldBytes == 0, !server.mayKeep(response.body.count) {
             response = server.describe(.noRoomForAnswer)
@@ -213,7 +232,10 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     }
 
     /// Answers what cannot be answered by a route, and ends the connection.
-    private func end(with response: Response) { write(response, hasBody: true, .closes, hasMore: true) }
+    private func end(with response: Response) {
+        server.admission.release(self)
+        write(response, hasBody: true, .closes, hasMore: true)
+    }
 
     private func write(_ response: Response, hasBody: Bool, _ ending: Response.Ending, hasMore: Bool = false) {
         let mayHaveBody = response.status.code != 204 && response.status.code != 304 && response.stream == nil
@@ -274,7 +296,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             stream.write(body)
             stream.write(Array("\r\n0\r\n\r\n".utf8))
         }
-        written(body.count, isLast: !head.isKeepAlive || head.isOld || hasClientFinished || server.isEnding)
+        written(body.count, isLast: !head.isKeepAlive || head.isOld || isEnding)
     }
 
     private func hold(_ bytes: Int) {
@@ -292,7 +314,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     }
 
     private func beginStream(_ response: Response, _ begin: @Sendable (ResponseStream) -> Void) {
-        guard !hasClientFinished else { return close() }
+        guard !hasClientFinished, !isGivingWay else { return close() }
         let handle = ResponseStream(self)
         hold(0)
         state = .streaming(handle)
@@ -337,7 +359,11 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         state = .head
         clock.enter(input.isEmpty ? .idle : .head, at: now)
         stream.read(true)
-        guard !input.isEmpty else { return watch() }
+        guard !input.isEmpty else {
+            // An empty slice still holds the bytes of the last request.
+            input = []
+            return watch()
+        }
         // Not from here: a client that sends many requests at once would never let the others have a turn.
         server.scheduler.execute { [self] in read() }
     }
@@ -351,7 +377,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
         state = .lingering(Rest(since: now, heard: now, isOfBody: hasMore && server.beginBodyLinger()))
         input = []
-        server.left(self)
+        server.admission.leave(self)
         stream.finish()
         stream.read(true)
         awaitEnd()
@@ -377,17 +403,11 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         switch last {
         case .closed: return
         case .lingering(let rest): if rest.isOfBody { server.endBodyLinger() }
-        case .body(_, _, let reserved):
-            server.release(reserved)
-            server.left(self)
-        case .answering(_, let client):
-            client.left()
-            server.left(self)
-        case .streaming(let handle):
-            handle.ended()
-            server.left(self)
-        case .head, .writing: server.left(self)
+        case .answering(_, let client): client.left()
+        case .streaming(let handle): handle.ended()
+        case .head, .body, .writing: break
         }
+        server.admission.leave(self)
         stream.close()
         // A route that is still at work may have made what it has asked room for.
         if case .answering = last {} else { hold(0) }
@@ -437,10 +457,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         case .slowReader: close()
         case .quiet: stayAwake()
         case .slowHead: end(with: server.describe(.slowHead))
-        case .slowBody:
-            if case .body(_, _, let reserved) = state { server.release(reserved) }
-            state = .head
-            end(with: server.describe(.slowBody))
+        case .slowBody: end(with: server.describe(.slowBody))
         }
     }
 }

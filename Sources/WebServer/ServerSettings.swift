@@ -5,8 +5,12 @@ import ApusPrimitives
 /// A transfer (of a request's body, of a response) may take `transferGrace` plus its bytes at `minimumRate`: a fixed
 /// deadline would cut off large bodies, a pure rate would cut off those that stall for a moment.
 public struct ServerSettings: Sendable {
-    /// Connections at a time; one more is answered 503 and closed.
+    /// Connections at a time; one more is answered 503 and closed, unless another gives way: see `Admission`.
     public var connections = 4096
+    /// A connection that is idle for so long gives way to a new one. Before that, its request may just be on its way.
+    public var idlePatience: Duration = .milliseconds(250)
+    /// How often a full server looks for connections that could give way.
+    var crowdInterval: Duration = .milliseconds(100)
     /// How long a connection may stay open with nothing to do.
     public var idleTimeout: Duration = .seconds(75)
     /// From the first byte of a request to the end of its header.
@@ -41,7 +45,7 @@ public struct ServerLimits: Sendable {
     public var headerFields = 100
     public var targetBytes = 8 << 10
     public var bodyBytes = 16 << 20
-    /// Bodies that are being read, all together, but for the small ones: clients with large ones cannot keep the others out.
+    /// What has come of bodies that are being read, all together, but for the small ones: clients with large ones cannot keep the others out.
     public var bodiesBytes = 256 << 20
     /// Smaller ones, and smaller answers, are not counted.
     public var smallBodyBytes = 64 << 10

@@ -158,28 +158,16 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
         }
     }
 
-    @Test func largeBodiesAreBoundedTogetherAndSmallOnesAreNot() async throws {
-        let settings = settings {
-            $0.limits.bodiesBytes = 300_000
-            $0.limits.smallBodyBytes = 1000
-        }
-        try await withServer(settings: settings) { server in
-            let task = #"{"type":"a"}"#
-            let large = task + String(repeating: " ", count: 199_988)
-            try await server.connected { first in
-                try await first.send(String(post(large).dropLast()))
-                try await server.connected { second in
-                    _ = try await eventually {
-                        try await second.send(post(large))
-                        return try await second.response().status == 503 ? true : nil
-                    }
-                    try await second.send(post(task))
-                    #expect(try await second.response().status == 202)
-                    try await first.send(" ")
-                    #expect(try await first.response().status == 202)
-                    try await second.send(post(large))
-                    #expect(try await second.response().status == 202)
-                }
+    /// `SharedLimitTests` has several clients.
+    @Test func aBodyWithoutRoomIsToComeAgainAndItsConnectionStays() async throws {
+        try await withServer(settings: settings { $0.limits.bodiesBytes = 200_000 }) { server in
+            let large = #"{"type":"a"}"# + String(repeating: " ", count: 199_988)
+            try await server.connected { client in
+                try await client.send(post(large + " "))
+                let refusal = try await client.response()
+                #expect(refusal.status == 503 && refusal.headers[.retryAfter] == "1")
+                try await client.send(post(large))
+                #expect(try await client.response().status == 202)
             }
         }
     }
@@ -305,7 +293,7 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
     }
 
     @Test func connectionsPastTheLimitAreRefused() async throws {
-        try await withServer(settings: settings { $0.connections = 2 }) { server in
+        try await withServer(settings: settings { ($0.connections, $0.idlePatience) = (2, .seconds(3600)) }) { server in
             try await server.connected { first in
                 try await server.connected { second in
                     for client in [first, second] {
@@ -326,6 +314,22 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
                         return try await client.response().status == 200 ? true : nil
                     }
                 }
+            }
+        }
+    }
+
+    @Test func idleConnectionsKeepNobodyOut() async throws {
+        try await withServer(settings: settings { $0.connections = 1 }) { server in
+            try await server.connected { idle in
+                try await idle.send(get("/livez"))
+                #expect(try await idle.response().status == 200)
+                _ = try await eventually {
+                    try await server.connected { client in
+                        await client.sendUntilRefused(get("/livez"))
+                        return try await client.response().status == 200 ? true : nil
+                    }
+                }
+                #expect(try await idle.isClosedSilently())
             }
         }
     }

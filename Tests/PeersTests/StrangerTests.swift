@@ -53,6 +53,9 @@ import Testing
         let frame = Frame(1, [UInt8](repeating: 1, count: Int(length) - Envelope.headBytes))
         let stranger = try await Self.introduced("raw", to: target)
         let later = try await Self.introduced("later", to: target)
+        let longest = Frame(1, Array(frame.body.dropLast()))
+        try await stranger.write(.request, number: 1, longest)
+        #expect(try await stranger.readEnvelope().frame == longest)
         try await stranger.write(FrameParserTests.bigEndian(length))
         #expect(try await stranger.isEnded())
         #expect(
@@ -62,6 +65,26 @@ import Testing
         try await later.write(.request, number: 1, frame)
         #expect(try await later.readEnvelope().frame == frame)
         later.close()
+        await target.end()
+    }
+
+    @Test func halvesAreKeptToTheirLastByte() async throws {
+        let target = try await TestNode.start("target") { $0.tuning.unfinishedBytes = 1000 }
+        let frame = Frame(1, [UInt8](repeating: 1, count: 1001 - Envelope.overheadBytes))
+        let bytes = FrameParserTests.bytes(.request, number: 1, frame)
+        let (socket, mark) = (
+            try await Self.introduced("raw", to: target), try await Self.introduced("mark", to: target)
+        )
+        try await socket.write(Array(bytes.dropLast()))
+        // Its bytes have come before these.
+        try await mark.write(.request, number: 1, Frame(1, []))
+        _ = try await mark.readEnvelope()
+        try await socket.write(Array(bytes.suffix(1)))
+        #expect(try await socket.readEnvelope().frame == frame)
+        try await socket.write(
+            Array(FrameParserTests.bytes(.request, number: 2, Frame(1, frame.body + [1])).dropLast()))
+        #expect(try await socket.isEnded())
+        mark.close()
         await target.end()
     }
 

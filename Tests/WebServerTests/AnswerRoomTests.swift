@@ -24,6 +24,11 @@ import Testing
         #expect(room.taken == 60 && room.isShort)
     }
 
+    @Test func theRoomIsGivenToItsLastByte() {
+        #expect(asked([60, 40]).1 == ["60 true", "40 true"])
+        #expect(asked([60, 41]).1 == ["60 true"])
+    }
+
     @Test func whatIsLargerThanAllTheRoomGetsItAlone() {
         #expect(asked([500, 1]).1 == ["500 true"])
         #expect(asked([500], takenBefore: 1).1 == [])
