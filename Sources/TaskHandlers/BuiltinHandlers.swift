@@ -8,16 +8,18 @@ public enum BuiltinHandlers {
     ///   - secrets: what callbacks are signed with; nil: this node delivers none.
     ///   - mail: what takes the mails; nil: they go into the outbox.
     ///   - programs: the folder of those that tasks may run; nil: none.
+    ///   - named: the secrets that tasks may name; nil: none.
     ///   - outside: what runs attempts in processes of their own; nil: nothing.
     public static func all(
         http: OutboundHTTP, secrets: WebhookSecrets? = nil, mail: MailServer? = nil, programs: String? = nil,
-        outside: OutsideProgram? = nil
+        named: SecretFolder? = nil, outside: OutsideProgram? = nil
     ) -> [any TaskHandler] {
         var isolable: [any TaskHandler] = [
             GatherHandler(), ForEachHandler(),
-            EmailHandler(server: mail), EmailHandler(taskType: "send_email", server: mail), DataHandler(),
+            EmailHandler(server: mail, secrets: named),
+            EmailHandler(taskType: "send_email", server: mail, secrets: named), DataHandler(),
             ProcessHandler(), ImageHandler(),
-            HTTPHandler(client: http), CallbackHandler(client: http, secrets: secrets),
+            HTTPHandler(client: http, secrets: named), CallbackHandler(client: http, secrets: secrets),
         ]
         #if DEBUG
         if getenv(TrapHandler.switchName) != nil { isolable.append(TrapHandler()) }
@@ -25,7 +27,7 @@ public enum BuiltinHandlers {
         // These do next to nothing, and programs of the operator run outside in any case.
         let others: [any TaskHandler] =
             [EchoHandler(), NoopHandler(), SleepHandler(), FailHandler()]
-            + (programs.map { [ProgramHandler(folder: $0)] } ?? [])
+            + (programs.map { [ProgramHandler(folder: $0, secrets: named)] } ?? [])
         guard let outside else { return others + isolable }
         return others + isolable.map { IsolableHandler(inner: $0, program: outside) }
     }

@@ -56,6 +56,16 @@ enum HandlerLimits {
     /// That are in force at a time.
     static let webhookSecrets = 8
 
+    /// The file of a secret, and the file `allow`.
+    static let secretBytes = 64 << 10
+    static let secretNameBytes = 100
+    /// A header of a request that has a secret: signed tokens are long.
+    static let secretHeaderBytes = 8 << 10
+    /// Shorter secrets are not masked: they would be found in what only looks like them.
+    static let maskedBytes = 8
+
+    /// Secrets in the environment of a program.
+    static let programVariables = 16
     /// Of a program of the operator.
     static let programArguments = 100
     /// What it says of its progress: a checkpoint, and what stands around it.

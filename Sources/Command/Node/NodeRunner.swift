@@ -113,7 +113,7 @@ struct NodeRunner {
     ) -> [any TaskHandler] {
         BuiltinHandlers.all(
             http: outbound, secrets: settings.callbackSecrets, mail: settings.mailServer, programs: settings.programs,
-            outside: outside)
+            named: settings.secrets, outside: outside)
     }
 
     /// In place of a node: runs the one attempt that the node of these settings has sent.

@@ -26,6 +26,7 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case callbackSecrets = "callback-secrets"
     case smtp
     case programs
+    case secrets
     case keepFiles = "keep-files"
     case metricsQueues = "metrics-queues"
     case logLevel = "log-level"

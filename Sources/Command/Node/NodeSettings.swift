@@ -68,6 +68,8 @@ struct NodeSettings: Equatable, Sendable {
     var mailServer: MailServer?
     /// The folder of the programs that tasks of type `exec` may run. Nil: none.
     var programs: String?
+    /// The folder of the secrets that tasks may name. Nil: none.
+    var secrets: SecretFolder?
     /// Queues that have metrics of their own: 0...1000. 50
     /// Days; 0: for ever.
     var keepFiles: Int
@@ -129,6 +131,7 @@ extension NodeSettings {
         (callbackSecretsFile, callbackSecrets) = reader.secrets()
         (mailServerFile, mailServer) = reader.mailServer()
         programs = reader.programs()
+        secrets = reader.secretFolder(outside: work)
         keepFiles = reader.number(.keepFiles, standard: 30, in: 0...36_500)
         metricsQueues = reader.number(.metricsQueues, standard: 50, in: 0...1000)
         logLevel = reader.word(.logLevel, standard: .info)
@@ -185,6 +188,7 @@ extension NodeSettings {
             case .callbackSecrets: (setting, callbackSecretsFile ?? callbackSecrets?.description ?? "-")
             case .smtp: (setting, mailServerFile ?? mailServer?.description ?? "-")
             case .programs: (setting, programs ?? "-")
+            case .secrets: (setting, secrets?.path ?? "-")
             case .keepFiles: (setting, String(keepFiles))
             case .metricsQueues: (setting, String(metricsQueues))
             case .logLevel: (setting, logLevel.rawValue)

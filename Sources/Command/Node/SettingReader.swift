@@ -77,6 +77,32 @@ struct SettingReader {
         return String(cString: path)
     }
 
+    /// - Parameter work: the work folder, whose files any task can read.
+    mutating func secretFolder(outside work: String) -> SecretFolder? {
+        guard let said = sources.values[.secrets], !said.text.isEmpty else { return nil }
+        let paths = [said.text, work].map { URL(fileURLWithPath: $0).resolvingSymlinksInPath().pathComponents }
+        guard !paths[0].starts(with: paths[1]) else {
+            complain("\(said.origin): \"\(said.text)\" is in the work folder, whose files any task can read")
+            return nil
+        }
+        do throws(SecretFolder.Invalid) {
+            return try SecretFolder(said.text)
+        } catch {
+            complain("\(said.origin): \(error)")
+            return nil
+        }
+    }
+
+    /// What is in the file that was said; nil: it cannot be read.
+    private mutating func file(_ said: (text: String, origin: SettingOrigin), expected: String) -> String? {
+        do throws(SettingFile.Unreadable) {
+            return String(decoding: try SettingFile.bytes(at: said.text), as: UTF8.self)
+        } catch {
+            complain("\(said.origin): `\(said.text)` cannot be read: expected \(expected) (\(error))")
+            return nil
+        }
+    }
+
     /// An address, or the name of a file that has it. A password is told in no message.
     mutating func registry() -> (file: String?, url: RedisURL?) {
         guard let said = sources.values[.registry] else { return (nil, nil) }
@@ -123,13 +149,8 @@ struct SettingReader {
             return (nil, nil)
         }
         let file = isSecret ? nil : said.text
-        let text =
-            isSecret
-            ? said.text : FileManager.default.contents(atPath: said.text).map { String(decoding: $0, as: UTF8.self) }
-        guard let text else {
-            complain("\(said.origin): `\(said.text)` cannot be read: expected a file with a secret a line (whsec_...)")
-            return (file, nil)
-        }
+        let text = isSecret ? said.text : self.file(said, expected: "a file with a secret a line (whsec_...)")
+        guard let text else { return (file, nil) }
         do throws(WebhookSecrets.Invalid) {
             return (file, try WebhookSecrets(text))
         } catch {
@@ -142,14 +163,9 @@ struct SettingReader {
     mutating func mailServer() -> (file: String?, server: MailServer?) {
         guard let said = sources.values[.smtp], !said.text.isEmpty else { return (nil, nil) }
         let isAddress = said.text.hasPrefix("smtp:") || said.text.hasPrefix("smtps:")
-        let text =
-            isAddress
-            ? said.text : FileManager.default.contents(atPath: said.text).map { String(decoding: $0, as: UTF8.self) }
+        let text = isAddress ? said.text : self.file(said, expected: "smtp://HOST:PORT, or a file that has it")
         let file = isAddress ? nil : said.text
-        guard let text else {
-            complain("\(said.origin): `\(said.text)` cannot be read: expected smtp://HOST:PORT, or a file that has it")
-            return (file, nil)
-        }
+        guard let text else { return (file, nil) }
         do throws(MailServer.Invalid) {
             let server = try MailServer(text)
             if isAddress, server.hasPassword, case .flag = said.origin {

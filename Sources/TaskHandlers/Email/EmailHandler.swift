@@ -11,7 +11,7 @@ import ApusTaskExecution
 /// - `to`, `cc`, `bcc`, `reply_to`: one address or an array of them; see `Mailbox`. One recipient of any kind is
 ///   needed.
 /// - `from`: `apus@localhost` unless said. `subject`, `text` (or `body`), `html`: any text, or absent.
-/// - `headers`: an object of further headers, such as `X-Campaign`.
+/// - `headers`: an object of further headers, such as `X-Campaign`. With a mail server a value may be `{"secret": NAME}`.
 ///
 /// The file is what a mail server's pickup folder takes: the program that delivers it reads the recipients from its headers and
 /// removes `Bcc`, as `sendmail -t` does. It appears whole or not at all, and another run of the task replaces it by the
@@ -23,17 +23,21 @@ struct EmailHandler: TaskHandler {
     var taskType = "email"
     /// Nil: the outbox.
     var server: MailServer?
+    var secrets: SecretFolder?
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard let server else { return try await store(attempt) }
-        let (payload, id, message) = try await OffloadPool.shared.run { _ in
-            let payload = try EmailPayload(try JSONParser.parse(attempt.payload))
+        let (payload, id, message, mask) = try await OffloadPool.shared.run { [secrets] _ in
+            var named = AttemptSecrets(secrets, for: attempt)
+            let payload = try EmailPayload(try JSONParser.parse(attempt.payload)) { value, place throws(HandlerError) in
+                try named.text(of: value, at: place, to: .email)
+            }
             var shown = payload
             shown.bcc = []
             let writer = MessageWriter(payload: shown, task: attempt.id)
-            return (payload, writer.messageID, try Self.checked(writer.bytes()))
+            return (payload, writer.messageID, try Self.checked(writer.bytes()), named.mask)
         }
-        try await server.send(message, payload)
+        try await mask.hiding { try await server.send(message, payload) }
         let recipients = payload.to.count + payload.cc.count + payload.bcc.count
         return JSONValue.object([
             .init("message_id", .string(id)), .init("server", .string(server.description)),
@@ -53,7 +57,13 @@ struct EmailHandler: TaskHandler {
 
     private func store(_ attempt: TaskAttempt) async throws -> [UInt8] {
         try await OffloadPool.shared.run { flag in
-            let payload = try EmailPayload(try JSONParser.parse(attempt.payload))
+            let payload = try EmailPayload(try JSONParser.parse(attempt.payload)) { _, place throws(HandlerError) in
+                throw HandlerError(
+                    type: "no_mail_server",
+                    message:
+                        "\(place): \(attempt.node) has no --smtp, and writes no secret into the outbox, which tasks can read",
+                    isRetryable: true)
+            }
             let writer = MessageWriter(payload: payload, task: attempt.id)
             let message = try Self.checked(writer.bytes())
             try flag.check()

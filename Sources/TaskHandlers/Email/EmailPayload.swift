@@ -26,7 +26,10 @@ struct EmailPayload: Sendable {
     var attachments: [Attachment]
     var headers: [Header]
 
-    init(_ payload: JSONValue) throws(HandlerError) {
+    /// What a header's value stands for that names a secret, by the value and its place.
+    typealias Reveal = (JSONValue, String) throws(HandlerError) -> String
+
+    init(_ payload: JSONValue, reveal: Reveal) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: [
@@ -53,7 +56,7 @@ struct EmailPayload: Sendable {
         for (index, value) in try fields.array("attachments", upTo: HandlerLimits.attachments).enumerated() {
             attachments.append(try Self.attachment(value, at: "payload.attachments[\(index)]"))
         }
-        headers = try Self.headers(fields)
+        headers = try Self.headers(fields, reveal)
     }
 
     private static func mailboxes(_ name: String, _ fields: Fields) throws(HandlerError) -> [Mailbox] {
@@ -103,7 +106,7 @@ struct EmailPayload: Sendable {
         return Attachment(filename: filename, contentType: contentType, content: Array(content))
     }
 
-    private static func headers(_ fields: Fields) throws(HandlerError) -> [Header] {
+    private static func headers(_ fields: Fields, _ reveal: Reveal) throws(HandlerError) -> [Header] {
         guard let value = fields.value("headers") else { return [] }
         guard case .object(let members) = value else {
             throw fields.failure("headers", "is \(value.kind), expected an object of strings")
@@ -122,8 +125,11 @@ struct EmailPayload: Sendable {
             guard !reserved.contains(name), !name.hasPrefix("content-"), !name.hasPrefix("resent-") else {
                 throw .invalidPayload("\(place) is written by the handler itself, or has no place here")
             }
-            guard case .string(let text) = member.value else {
-                throw .invalidPayload("\(place) is \(member.value.kind), expected a string")
+            let text: String
+            switch member.value {
+            case .string(let said): text = said
+            case .object: text = try reveal(member.value, place)
+            default: throw .invalidPayload("\(place) is \(member.value.kind), expected a string")
             }
             try check(text, place)
             headers.append(Header(name: member.name, value: text))

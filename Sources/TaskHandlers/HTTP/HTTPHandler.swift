@@ -15,6 +15,7 @@ import HTTPTypes
 ///   `ResultPlaces`.
 /// - Every request carries `Idempotency-Key`, the task's id unless the payload says another one, so that a server can tell a
 ///   repeat; and `Apus-Fencing-Token` (run.term.attempt), of which the later one is the greater.
+/// - A value of `headers` may be `{"secret": NAME}`; see `AttemptSecrets`. A redirect to another origin loses that header.
 /// - Redirects are followed, `HandlerLimits.redirects` at most, from https to https only.
 ///
 /// The result is `{"status", "headers", "body"}`: JSON where the answer is JSON, else a text, else base64 as `body_base64`.
@@ -31,17 +32,27 @@ import HTTPTypes
 struct HTTPHandler: TaskHandler {
     let taskType = "http"
     let client: OutboundHTTP
+    var secrets: SecretFolder?
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        var request = try HTTPRequest(attempt, try await ResultPlaces.filled(attempt))
+        var named = AttemptSecrets(secrets, for: attempt)
+        let request = try HTTPRequest(attempt, try await ResultPlaces.filled(attempt), &named)
+        let mask = named.mask
+        return try await mask.hiding { try await ask(request, mask) }
+    }
+
+    private func ask(_ first: HTTPRequest, _ mask: SecretMask) async throws -> [UInt8] {
+        var request = first
         let deadline = ContinuousClock.now + request.timeout
         var redirects = 0
         while true {
-            let answer = try await client.exchange(
+            var answer = try await client.exchange(
                 request.method, request.address, request.headers, request.body,
                 within: max(deadline - ContinuousClock.now, .milliseconds(1)))
-            if let expected = request.expected, expected.contains(answer.status) { return Self.result(answer) }
-            if request.expected == nil, (200...299).contains(answer.status) { return Self.result(answer) }
+            answer.body = mask.applied(to: answer.body, isCut: answer.isCut)
+            if request.expected?.contains(answer.status) ?? (200...299).contains(answer.status) {
+                return Self.result(answer, mask)
+            }
             guard [301, 302, 303, 307, 308].contains(answer.status),
                 let location = answer.headers[.location]
             else { throw Self.failure(answer, request) }
@@ -84,11 +95,11 @@ struct HTTPHandler: TaskHandler {
                 ? RetryAfter.parse(answer.headers, now: RetryAfter.now) : nil)
     }
 
-    private static func result(_ answer: Answer) -> [UInt8] {
+    private static func result(_ answer: Answer, _ mask: SecretMask) -> [UInt8] {
         var headers: [JSONValue.Member] = []
         var size = 0
         for field in answer.headers {
-            let (name, value) = (field.name.canonicalName, field.value)
+            let (name, value) = (field.name.canonicalName, mask.applied(to: field.value))
             size += name.utf8.count + value.utf8.count
             guard size <= HandlerLimits.responseHeaderBytes else { break }
             if let known = headers.firstIndex(where: { $0.name == name }) {

@@ -11,6 +11,8 @@ struct HTTPRequest {
     var timeout: Duration
     /// Statuses that are a success; nil: 200...299.
     var expected: [Int]?
+    /// Headers that have a secret.
+    private var secretHeaders: [HTTPField.Name] = []
 
     private static let methods: [HTTPTypes.HTTPRequest.Method] = [
         .get, .head, .post, .put, .patch, .delete, .options,
@@ -22,7 +24,7 @@ struct HTTPRequest {
     ]
 
     /// - Parameter payload: with what is filled into that of the attempt.
-    init(_ attempt: TaskAttempt, _ payload: [UInt8]) throws(HandlerError) {
+    init(_ attempt: TaskAttempt, _ payload: [UInt8], _ secrets: inout AttemptSecrets) throws(HandlerError) {
         let fields = try Fields(
             try JSONParser.parse(payload, handingOn: "json"), at: "payload",
             known: ["url", "method", "headers", "body", "json", "timeout", "expect", "fill"])
@@ -62,11 +64,11 @@ struct HTTPRequest {
                 expected?.append(Int(status))
             }
         }
-        try readHeaders(fields)
+        try readHeaders(fields, &secrets)
         addDefaults(attempt, isJSON: json != nil && body != nil)
     }
 
-    private mutating func readHeaders(_ fields: Fields) throws(HandlerError) {
+    private mutating func readHeaders(_ fields: Fields, _ secrets: inout AttemptSecrets) throws(HandlerError) {
         guard let value = fields.value("headers") else { return }
         guard case .object(let members) = value else {
             throw fields.failure("headers", "is \(value.kind), expected an object of strings")
@@ -76,22 +78,30 @@ struct HTTPRequest {
         }
         for member in members {
             let place = "headers.\(member.name)"
-            guard case .string(let text) = member.value else {
-                throw fields.failure(place, "is \(member.value.kind), expected a string")
-            }
             guard let name = HTTPField.Name(member.name) else {
                 throw fields.failure(place, "is no name of a header")
             }
             guard !Self.refusedHeaders.contains(member.name.lowercased()) else {
                 throw fields.failure(place, "is set by the client itself")
             }
-            guard text.utf8.count <= HandlerLimits.headerBytes,
-                text.utf8.allSatisfy({ $0 == 0x09 || $0 >= 0x20 && $0 != 0x7F })
-            else {
-                throw fields.failure(
-                    place, "must be at most \(HandlerLimits.headerBytes) bytes without control characters")
+            let text: String
+            var limit = HandlerLimits.headerBytes
+            switch member.value {
+            case .string(let said): text = said
+            case .object:
+                text = try secrets.text(of: member.value, at: "\(fields.place).\(place)", to: .http(address))
+                limit = HandlerLimits.secretHeaderBytes
+                secretHeaders.append(name)
+            default: throw fields.failure(place, "is \(member.value.kind), expected a string")
+            }
+            guard text.utf8.count <= limit, text.utf8.allSatisfy({ $0 == 0x09 || $0 >= 0x20 && $0 != 0x7F }) else {
+                throw fields.failure(place, "must be at most \(limit) bytes without control characters")
             }
             headers.append(HTTPField(name: name, value: text))
+        }
+        guard secretHeaders.isEmpty || !headers.contains(.acceptEncoding) else {
+            throw fields.failure(
+                "headers", "has Accept-Encoding beside a secret, which could not be masked in a compressed answer")
         }
     }
 
@@ -118,6 +128,7 @@ struct HTTPRequest {
         if !next.isSameOrigin(as: address) {
             headers[.authorization] = nil
             headers[.cookie] = nil
+            for name in secretHeaders { headers[name] = nil }
         }
         address = next
     }

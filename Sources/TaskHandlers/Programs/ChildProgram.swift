@@ -19,6 +19,8 @@ struct ChildProgram: Sendable {
     let input: [UInt8]
     /// That it may write to its standard output.
     var outputBytes = Limits.resultBytes
+    /// For its standard error, which is cut while it runs: of half a secret nothing would be found afterwards.
+    var mask = SecretMask()
     /// Called for each line that it writes to descriptor 3.
     let onLine: @Sendable ([UInt8]) -> Void
 
@@ -151,7 +153,7 @@ struct ChildProgram: Sendable {
             status = end
             while try take(program) {}
             if !lines.bytes.isEmpty { program.onLine(lines.bytes) }
-            return End(status: end, output: output.bytes, complaint: complaint.bytes)
+            return End(status: end, output: output.bytes, complaint: program.mask.applied(to: complaint.bytes))
         }
 
         private func finish() -> Int32 {
@@ -198,8 +200,9 @@ struct ChildProgram: Sendable {
                     message: "the program has written more than the \(program.outputBytes) bytes that are kept",
                     isRetryable: false)
             }
-            if complaint.bytes.count > 2 * Limits.errorBytes {
-                complaint.bytes.removeFirst(complaint.bytes.count - Limits.errorBytes)
+            let kept = max(Limits.errorBytes, program.mask.longestBytes)
+            if complaint.bytes.count > 2 * kept {
+                complaint.bytes = Array(program.mask.applied(to: complaint.bytes).suffix(kept))
             }
             while let end = lines.bytes.firstIndex(of: UInt8(ascii: "\n")) {
                 program.onLine(Array(lines.bytes[..<end]))

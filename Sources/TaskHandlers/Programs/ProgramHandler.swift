@@ -15,35 +15,72 @@ import Foundation
 ///
 /// It works in the work folder. `TASK_ID`, `TASK_ATTEMPT`, `TASK_TOKEN`, `TASK_METADATA` and `TASK_CHECKPOINT` are in its environment, and
 /// of the node's own only what programs need anywhere.
+///
+/// `"environment": {"PGPASSWORD": {"secret": "db"}}` adds secrets to it, and nothing else. With values of his own, who submits a task
+/// could have a shell or the loader run any code.
 struct ProgramHandler: TaskHandler {
     let taskType = "exec"
     /// Only what is in it runs.
     let folder: String
+    var secrets: SecretFolder?
 
     private static let inherited = ["PATH", "HOME", "LANG", "LC_ALL", "TZ", "TMPDIR"]
     private static let wrongData: Int32 = 65
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let payload = try JSONParser.parse(attempt.payload, handingOn: "input")
-        let fields = try Fields(payload, at: "payload", known: ["program", "arguments", "input"])
+        let fields = try Fields(payload, at: "payload", known: ["program", "arguments", "input", "environment"])
         let name = try fields.required("program", try fields.string("program"))
         let arguments = try fields.strings("arguments", upTo: HandlerLimits.programArguments)
         guard !arguments.contains(where: { $0.utf8.contains(0) }) else {
             throw fields.failure("arguments", "has one with a NUL")
         }
+        let path = try path(of: name, fields)
+        var named = AttemptSecrets(secrets, for: attempt)
+        let variables = try Self.variables(fields, of: name, &named)
+        let mask = named.mask
         let (lines, told) = AsyncStream<[UInt8]>.makeStream(
             bufferingPolicy: .bufferingNewest(HandlerLimits.programLines))
         let program = ChildProgram(
-            path: try path(of: name, fields), arguments: arguments, environment: environment(of: attempt),
+            path: path, arguments: arguments,
+            environment: environment(of: attempt).merging(variables) { own, _ in own },
             folder: attempt.workDirectory,
             input: try JSONParser.members(of: attempt.payload)["input"].map(Array.init) ?? [],
-            onLine: { told.yield($0) })
+            mask: mask, onLine: { told.yield(mask.applied(to: $0)) })
         async let listening: Void = Self.listen(to: lines, attempt)
         defer { told.finish() }
-        let end = try await program.run()
+        var end = try await program.run()
+        end.output = mask.applied(to: end.output)
         told.finish()
         try await listening
         return try result(of: end, name)
+    }
+
+    private static func variables(
+        _ fields: Fields, of program: String, _ secrets: inout AttemptSecrets
+    ) throws(HandlerError) -> [String: String] {
+        guard let value = fields.value("environment") else { return [:] }
+        guard case .object(let members) = value, members.count <= HandlerLimits.programVariables else {
+            throw fields.failure(
+                "environment", "must be an object of at most \(HandlerLimits.programVariables) secrets")
+        }
+        var variables: [String: String] = [:]
+        for member in members {
+            let (name, place) = (member.name, "environment.\(member.name.prefix(100))")
+            guard SecretRules.isVariable(name) else {
+                throw fields.failure(place, "is no name of a variable: \(SecretRules.variables)")
+            }
+            guard !inherited.contains(name), !name.hasPrefix("TASK_"), !name.hasPrefix("LD_") else {
+                throw fields.failure(place, "belongs to the node or to the system")
+            }
+            // A prefix would be a value of his own.
+            guard case .object(let parts) = member.value, parts.map(\.name) == ["secret"] else {
+                throw fields.failure(place, "must be {\"secret\": NAME}: other values belong into input or arguments")
+            }
+            variables[name] = try secrets.text(
+                of: member.value, at: "\(fields.place).\(place)", to: .exec(program: program, variable: name))
+        }
+        return variables
     }
 
     private func path(of name: String, _ fields: Fields) throws(HandlerError) -> String {

@@ -141,6 +141,13 @@ struct NodeVerb: AsyncParsableCommand {
     var programs: String?
 
     @Option(
+        help: """
+            A folder with a file for each secret that tasks may name, and the file `allow`, which says where each may go. \
+            (default: none)
+            """)
+    var secrets: String?
+
+    @Option(
         help: "Days after which images, and mails in the folder `outbox`, are removed; 0: never. (default: 30)")
     var keepFiles: String?
 
@@ -180,6 +187,7 @@ struct NodeVerb: AsyncParsableCommand {
             .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .queues: queues, .sync: sync,
             .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
+            .secrets: secrets,
             .keepFiles: keepFiles, .metricsQueues: metricsQueues, .logLevel: logLevel, .logFormat: logFormat,
         ]
         return said.compactMapValues { $0 }
@@ -187,10 +195,13 @@ struct NodeVerb: AsyncParsableCommand {
 
     func run() async throws {
         let file = try config.map { path in
-            do {
-                return (path: path, text: try String(contentsOfFile: path, encoding: .utf8))
+            do throws(SettingFile.Unreadable) {
+                guard let text = String(validating: try SettingFile.bytes(at: path), as: UTF8.self) else {
+                    throw SettingFile.Unreadable(description: "it is no text in UTF-8")
+                }
+                return (path: path, text: text)
             } catch {
-                throw CommandFailure("--config \(path) cannot be read: \(error.localizedDescription)")
+                throw CommandFailure("--config \(path) cannot be read: \(error)", code: error.isTooLarge ? 78 : 1)
             }
         }
         let sources = SettingSources(flags: flags, environment: ProcessInfo.processInfo.environment, file: file)

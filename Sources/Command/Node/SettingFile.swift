@@ -1,0 +1,25 @@
+import Foundation
+
+/// A file that a setting names, or that has settings. A wrong name may lead to one without an end, so it is read up to a bound.
+enum SettingFile {
+    static let mostBytes = 64 << 10
+
+    /// Why it cannot be read.
+    struct Unreadable: Error, CustomStringConvertible {
+        let description: String
+        var isTooLarge = false
+    }
+
+    /// It may be a pipe, too.
+    static func bytes(at path: String) throws(Unreadable) -> [UInt8] {
+        guard let file = fopen(path, "re") else { throw Unreadable(description: String(cString: strerror(errno))) }
+        defer { fclose(file) }
+        var bytes = [UInt8](repeating: 0, count: mostBytes + 1)
+        let count = Int(fread(&bytes, 1, numericCast(mostBytes + 1), file))
+        guard ferror(file) == 0 else { throw Unreadable(description: String(cString: strerror(errno))) }
+        guard count <= mostBytes else {
+            throw Unreadable(description: "it has more than \(mostBytes) bytes", isTooLarge: true)
+        }
+        return Array(bytes[..<count])
+    }
+}

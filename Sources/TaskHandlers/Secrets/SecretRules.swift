@@ -1,0 +1,104 @@
+import ApusPrimitives
+
+/// The file `allow` of a folder of secrets: where each may go. Without it, who submits a task could have a secret sent to himself.
+///
+///     github = http https://api.github.com
+///     db = exec backup PGPASSWORD
+///     relay = email
+///
+/// A secret may have several lines. Blank lines, and those that begin with `#`, are skipped.
+struct SecretRules: Hashable, Sendable, CustomStringConvertible {
+    /// Where a secret goes.
+    enum Destination: Hashable, Sendable, CustomStringConvertible {
+        /// Only scheme, host and port count.
+        case http(WebAddress)
+        /// - Parameter variable: nil in a rule: any.
+        case exec(program: String, variable: String?)
+        case email
+
+        func covers(_ other: Destination) -> Bool {
+            switch (self, other) {
+            case (.http(let site), .http(let address)): site.isSameOrigin(as: address)
+            case (.exec(let program, let variable), .exec(let asked, let name)):
+                // Texts that Swift takes for equal may be the names of two files.
+                program.utf8.elementsEqual(asked.utf8) && (variable == nil || variable == name)
+            case (.email, .email): true
+            default: false
+            }
+        }
+
+        var description: String {
+            switch self {
+            case .http(let site): "http \(site.isSecure ? "https" : "http")://\(site.authority)"
+            case .exec(let program, let variable): "exec \(program)" + (variable.map { " \($0)" } ?? "")
+            case .email: "email"
+            }
+        }
+    }
+
+    private struct Rule: Hashable {
+        let name: String
+        let destination: Destination
+    }
+
+    static let fileName = "allow"
+    static let names = "1 to \(HandlerLimits.secretNameBytes) of a-z A-Z 0-9 . _ -, the first no dot, and not \"allow\""
+    static let variables = "a-z A-Z 0-9 _, the first no digit"
+
+    private var rules: [Rule] = []
+
+    /// Its errors quote no line: somebody may have written a secret there.
+    init(_ text: String) throws(SecretFolder.Invalid) {
+        for (index, line) in text.fileLines.enumerated() {
+            func expected(_ what: String) -> SecretFolder.Invalid {
+                SecretFolder.Invalid(description: "line \(index + 1): expected \(what)")
+            }
+            if line.unicodeScalars.first(where: { !$0.properties.isWhitespace }) ?? "#" == "#" { continue }
+            let sides = line.unicodeScalars.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+                .map { $0.split { $0.properties.isWhitespace }.map { String($0) } }
+            guard sides.count == 2, sides[0].count == 1 else { throw expected("NAME = WHERE") }
+            let (name, words) = (sides[0][0], sides[1])
+            guard Self.isName(name) else { throw expected("a name of \(Self.names)") }
+            let destination: Destination
+            switch (words.first ?? "", words.count) {
+            case ("email", 1): destination = .email
+            case ("http", 2):
+                // Dropped: its words could quote a password.
+                guard let site = try? WebAddress(words[1]), site.target == "/" else {
+                    throw expected("http://HOST or https://HOST, with a port or without, and no path")
+                }
+                destination = .http(site)
+            case ("exec", 2...3):
+                guard !words[1].utf8.contains(UInt8(ascii: "/")) else {
+                    throw expected("the name of a program, without its folder")
+                }
+                guard words.dropFirst(2).allSatisfy(Self.isVariable) else {
+                    throw expected("a variable of \(Self.variables)")
+                }
+                destination = .exec(program: words[1], variable: words.dropFirst(2).first)
+            default: throw expected("`http SITE`, `exec PROGRAM`, `exec PROGRAM VARIABLE` or `email` after the =")
+            }
+            rules.append(Rule(name: name, destination: destination))
+        }
+    }
+
+    func allows(_ name: String, to destination: Destination) -> Bool {
+        rules.contains { $0.name == name && $0.destination.covers(destination) }
+    }
+
+    var description: String { rules.map { "\($0.name) = \($0.destination)\n" }.joined() }
+
+    /// Such a name leads to no file outside of the folder.
+    static func isName(_ text: String) -> Bool {
+        (1...HandlerLimits.secretNameBytes).contains(text.utf8.count) && !text.hasPrefix(".") && text != fileName
+            && text.utf8.allSatisfy { isOfWord($0) || $0 == UInt8(ascii: ".") || $0 == UInt8(ascii: "-") }
+    }
+
+    static func isVariable(_ text: String) -> Bool {
+        text.utf8.allSatisfy(isOfWord) && text.utf8.first.map { $0 > UInt8(ascii: "9") } == true
+    }
+
+    private static func isOfWord(_ byte: UInt8) -> Bool {
+        (0x30...0x39).contains(byte) || (0x61...0x7A).contains(byte | 0x20) || byte == UInt8(ascii: "_")
+    }
+}

@@ -1,0 +1,56 @@
+import ApusTaskHandlers
+import ArgumentParser
+import Foundation
+import Testing
+
+@testable import ApusCommand
+
+/// Files and folders that settings name.
+@Suite struct SettingFileTests {
+    private let folder: TemporaryFolder
+
+    init() throws { folder = try TemporaryFolder() }
+
+    private func write(_ text: String, to name: String, size: Int = 0) throws -> String {
+        let path = folder.path + "/" + name
+        let filled = text + String(repeating: " ", count: max(0, size - text.utf8.count))
+        try filled.write(toFile: path, atomically: true, encoding: .utf8)
+        return path
+    }
+
+    private func problems(_ flags: [NodeSetting: String]) -> [String] {
+        do {
+            _ = try NodeSettings(SettingSources(flags: flags), processors: 1)
+            return []
+        } catch {
+            return error.problems
+        }
+    }
+
+    @Test func aFileHas64KiB() async throws {
+        let limit = 64 << 10
+        for (setting, text) in [(NodeSetting.smtp, "smtp://mail.example"), (.callbackSecrets, WebhookSecrets.random())]
+        {
+            #expect(problems([setting: try write(text, to: "file", size: limit)]) == [])
+            let above = problems([setting: try write(text, to: "file", size: limit + 1)])
+            #expect(above.count == 1 && above[0].contains("more than 65536 bytes"), "\(above)")
+        }
+        // Its mistake shows that it was read, and keeps a node from starting.
+        let at = try NodeVerb.parse(["--config", try write("slots = 0", to: "at", size: limit)])
+        await #expect(throws: SettingsError.self) { try await at.run() }
+        let above = try NodeVerb.parse(["--config", try write("slots = 0", to: "above", size: limit + 1)])
+        let failure = await #expect(throws: CommandFailure.self) { try await above.run() }
+        #expect(failure?.code == 78 && failure?.message.contains("more than 65536 bytes") == true)
+    }
+
+    @Test func aFolderOfSecretsHasRulesAndLiesOutsideOfTheWorkFolder() throws {
+        #expect(problems([.secrets: folder.path]).first?.contains("there is no file \(folder.path)/allow") == true)
+        _ = try write("relay = mail", to: "allow")
+        #expect(problems([.secrets: folder.path]).first?.contains("/allow, line 1: expected") == true)
+        _ = try write("relay = email", to: "allow", size: 64 << 10)
+        #expect(problems([.secrets: folder.path, .work: folder.path + "/work"]) == [])
+        #expect(problems([.secrets: folder.path, .work: folder.path + "/.."]).first?.contains("work folder") == true)
+        _ = try write("relay = email", to: "allow", size: 64 << 10 + 1)
+        #expect(problems([.secrets: folder.path]).first?.contains("more than 65536 bytes") == true)
+    }
+}
