@@ -24,7 +24,7 @@ final class Admission {
     /// Large bodies that are being received, and what has come of each.
     private var bodies: [ObjectIdentifier: Int] = [:]  // Bound: `counted`.
     private var bodyBytes = 0
-    /// Those that could give way at `lookedAt`, the next one last. To look at all for each newcomer would hold up the loop.
+    /// Those that could give way at `lookedAt`, the next one last. To look at all takes long, so it is done when no idle one is left.
     private var idle: [ObjectIdentifier] = []
     private var greedy: [ObjectIdentifier] = []
     private var lookedAt: Instant?
@@ -51,13 +51,14 @@ final class Admission {
     private func makePlace(for host: String?, at now: Instant) -> Bool {
         func isIdle(_ other: ServerConnection) -> Bool { other.isIdle && now - other.since >= settings.idlePatience }
         func isGreedy(_ host: String?) -> Bool { shares[host]?.connections ?? 0 > settings.connections / 2 }
-        if lookedAt.map({ now - $0 >= settings.crowdInterval }) ?? true {
-            lookedAt = now
-            let all = counted.values.map { (since: $0.since, connection: $0) }.sorted { $0.since > $1.since }
-            idle = all.filter { isIdle($0.connection) }.map { ObjectIdentifier($0.connection) }
-            greedy = all.filter { isGreedy($0.connection.host) }.map { ObjectIdentifier($0.connection) }
-        }
         var yielder = next(of: &idle, isIdle)
+        if yielder == nil, lookedAt.map({ now - $0 >= settings.crowdInterval }) ?? true {
+            lookedAt = now
+            idle = counted.values.filter(isIdle).map { (since: $0.since.nanoseconds, id: ObjectIdentifier($0)) }
+                .sorted { $0.since > $1.since }.map { $0.id }
+            greedy = counted.values.filter { isGreedy($0.host) }.map { ObjectIdentifier($0) }
+            yielder = next(of: &idle, isIdle)
+        }
         if yielder == nil, !isGreedy(host) { yielder = next(of: &greedy) { isGreedy($0.host) } }
         guard let yielder else { return false }
         leave(yielder)

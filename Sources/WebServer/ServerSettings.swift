@@ -9,8 +9,8 @@ public struct ServerSettings: Sendable {
     public var connections = 4096
     /// A connection that is idle for so long gives way to a new one. Before that, its request may just be on its way.
     public var idlePatience: Duration = .milliseconds(250)
-    /// How often a full server looks for connections that could give way.
-    var crowdInterval: Duration = .milliseconds(100)
+    /// How often at most a full server looks for connections that could give way.
+    var crowdInterval: Duration = .milliseconds(250)
     /// How long a connection may stay open with nothing to do.
     public var idleTimeout: Duration = .seconds(75)
     /// From the first byte of a request to the end of its header.
