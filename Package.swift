@@ -105,7 +105,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWorkStealing", "ApusSchedules",
                 "ApusWire", "ApusJournal",
-                "ApusEventLoop", "ApusRegistry", "ApusPeers",
+                "ApusEventLoop", "ApusRegistry", "ApusPeers", "ApusSealing",
                 "ApusTaskExecution", "ApusService", "ApusAPIModel", collections, logging,
             ]),
 
@@ -115,7 +115,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusWire",
                 "ApusEventLoop", "ApusRegistry",
-                "ApusPeers",
+                "ApusPeers", "ApusSealing",
                 "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", collections,
                 logging,
             ]),
@@ -162,7 +162,7 @@ let package = Package(
             [
                 "Apus", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusRegistry", "ApusTaskExecution",
                 "ApusService",
-                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", logging,
+                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusSealing", logging,
             ]),
         room(
             "ApusCommand",
@@ -188,7 +188,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusWire", "ApusJournal", "ApusPeers",
                 "ApusWebServer",
-                "ApusAPIModel", "ApusCommand", "apus", "Apus", "ApusTesting", "ApusNode",
+                "ApusAPIModel", "ApusSealing", "ApusCommand", "apus", "Apus", "ApusTesting", "ApusNode",
                 httpTypes, tracing, .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
             ], exclude: ["Released"]),
         tests(

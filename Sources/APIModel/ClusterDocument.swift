@@ -37,6 +37,8 @@ public struct ClusterDocument: EncodedDocument {
     public var queuedBytes: UInt64
     /// What a user should know or do.
     public var warnings: [String]
+    /// What a user should know, though it does not count against `status`; nil: a node of an earlier version has answered.
+    public var notices: [String]?
 
     enum CodingKeys: String, CodingKey {
         case status, name, id
@@ -45,7 +47,7 @@ public struct ClusterDocument: EncodedDocument {
         case deadLetters = "dead_letters"
         case outcomes
         case queuedBytes = "queued_bytes"
-        case warnings
+        case warnings, notices
     }
 
     public var isHealthy: Bool { status == "healthy" }
@@ -69,6 +71,7 @@ public struct ClusterDocument: EncodedDocument {
         let lostTasks = report.losses.compactMap(\.tasks)
         lost = lostTasks.count == report.losses.count ? sum(lostTasks) : nil
         warnings = report.warnings
+        notices = report.notices
     }
 
     /// Nothing needs attention: all members alive (or gone as announced), of one view, every ledger available with all its

@@ -4,6 +4,7 @@ import ApusHTTPAPI
 import ApusNodeCore
 import ApusPrimitives
 import ApusRegistry
+import ApusSealing
 import Dispatch
 import Foundation
 public import Logging
@@ -18,7 +19,10 @@ public import Logging
 public final class Node: Sendable {
     private let core: ApusNodeCore.Node
     private let server: APIServer
+    private let gate: TokenGate
     private let logger: Logger
+    /// Nil: there is no key, or no file to read it from again.
+    private let keyFile: String?
     /// Submits tasks to this node, without a connection.
     public let client: Client
 
@@ -51,12 +55,13 @@ public final class Node: Sendable {
             logger: logger)
         direct.open(DirectAPI(service: core.service, logger: logger))
         client = Client(cluster: direct)
+        gate = TokenGate(core.service, addresses: [configuration.http, configuration.peer, configuration.gossip])
+        gate.setRootTokens(configuration.keys?.rootTokens ?? [])
         server = APIServer(
             service: core.service, address: configuration.http, on: core.clients, scheduler: core.scheduler,
-            sites: sites,
-            gate: TokenGate(core.service, addresses: [configuration.http, configuration.peer, configuration.gossip]),
-            logger: logger)
+            sites: sites, gate: gate, logger: logger)
         self.logger = logger
+        keyFile = options.clusterKey.flatMap { KeyRing.isKey($0) ? nil : $0 }
     }
 
     /// Runs until its Swift task is cancelled. Then the node takes nothing new, hands over what it has, and leaves.
@@ -64,6 +69,17 @@ public final class Node: Sendable {
     /// - Throws: why it cannot listen, or cannot go on.
     public func run() async throws {
         try await core.start { [server] in _ = try await server.start() }
+        // Not at SIGHUP, as `apus node` does: signals belong to the program.
+        let keys = DispatchSource.makeTimerSource(queue: DispatchQueue(label: "apus.keys"))
+        keys.setEventHandler { [core, gate, keyFile] in
+            guard let keyFile else { return }
+            let keys = Result { () throws(KeyRing.Invalid) in try KeyRing.read(setting: keyFile) }
+            if case .success(let ring) = keys { gate.setRootTokens(ring.rootTokens) }
+            core.setKeys(keys)
+        }
+        keys.schedule(deadline: .now() + 10, repeating: 10)
+        keys.resume()
+        defer { keys.cancel() }
         let reason = await withTaskCancellationHandler {
             await core.failure()
         } onCancel: {
@@ -126,5 +142,10 @@ extension NodeConfiguration {
             name: name, cluster: options.cluster, http: try address(options.http, "http"), peer: peer, gossip: peer,
             advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
             seeds: try options.seeds.map { Seed(try address($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
+        isOpen = options.isOpen
+        guard let setting = options.clusterKey else { return }
+        do throws(KeyRing.Invalid) { keys = try KeyRing.read(setting: setting) } catch {
+            throw InvalidOption(description: "clusterKey: it \(error)")
+        }
     }
 }

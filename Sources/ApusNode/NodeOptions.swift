@@ -20,13 +20,17 @@ public struct NodeOptions: Sendable {
     public var seeds: [String] = []
     /// Nodes of a cluster of another name are refused.
     public var cluster = "default"
+    /// The name of a file that `apus key new` has written, or the key itself. A file is read again every 10 s.
+    public var clusterKey: String?
+    /// The network is trusted: the node does not warn that it has no key.
+    public var isOpen = false
     /// Tasks that run here at a time; nil: twice the processors.
     public var slots: Int?
 
     public init() {}
 
     /// From `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`, `APUS_REGISTRY`, `APUS_SEEDS`,
-    /// `APUS_CLUSTER` and `APUS_SLOTS`, as `apus node` reads them.
+    /// `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_OPEN` and `APUS_SLOTS`, as `apus node` reads them.
     public static func fromEnvironment() -> NodeOptions {
         func said(_ name: String) -> String? {
             ProcessInfo.processInfo.environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
@@ -44,6 +48,8 @@ public struct NodeOptions: Sendable {
         options.registry = said("REGISTRY")
         options.seeds = list("SEEDS")
         options.cluster = said("CLUSTER") ?? options.cluster
+        options.clusterKey = said("CLUSTER_KEY")
+        options.isOpen = ["yes", "true"].contains(said("OPEN"))
         options.slots = said("SLOTS").flatMap(Int.init)
         return options
     }

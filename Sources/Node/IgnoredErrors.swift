@@ -8,6 +8,7 @@ import Synchronization
 final class IgnoredErrors: Sendable {
     /// What was tried: the label of `apus_ignored_total`.
     enum Place: String, CaseIterable {
+        case clusterKey = "cluster_key"
         case datagram
         case disk
         case journalDates = "journal_dates"

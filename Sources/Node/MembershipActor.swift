@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusMembership
 import ApusPrimitives
+import ApusSealing
 import ApusViews
 import ApusWire
 
@@ -103,10 +104,27 @@ actor MembershipActor {
     }
 
     func receive(_ bytes: ArraySlice<UInt8>, from address: Address) {
+        switch node.door.keeper.receive(bytes, from: address, at: node.now) {
+        case .gossip(let bytes): hear(bytes, from: address)
+        case .nothing: break
+        case .forged:
+            node.ignore(
+                "a datagram from \(address) names the cluster key, and was not sealed with it", at: .datagram,
+                "it is left out", isComplaint: false)
+        case .mismatch(let mismatch, let notice):
+            node.ignore(node.complaint(of: mismatch), at: .clusterKey, "its datagrams are left out", isComplaint: false)
+            if let notice { channel?.send(notice, to: address) }
+        }
+    }
+
+    private func hear(_ bytes: ArraySlice<UInt8>, from address: Address) {
         // An answer would tell of it.
         if awaitsWord, node.view != nil { return }
         do throws(GossipRefusal) {
-            handle(.received(try codec.decode(bytes), from: address))
+            let message = try codec.decode(bytes)
+            handle(.received(message, from: address))
+            guard let profile = machine.member(message.sender.name)?.profile else { return }
+            node.door.keeper.note([profile.gossip, profile.peer], beside: address, at: node.now)
         } catch .version(let version) {
             guard incompatible.value(of: address, at: node.now) == nil else { return }
             incompatible.set(address, to: (), at: node.now)
@@ -136,7 +154,9 @@ actor MembershipActor {
     private func carryOut(_ effect: Membership.Effect) {
         switch effect {
         case .send(let message, let address):
-            channel?.send(codec.encode(message), to: address)
+            for copy in node.door.keeper.copies(of: codec.encode(message), to: address, at: node.now) {
+                channel?.send(copy, to: address)
+            }
         case .memberChanged(let record, let was):
             version += 1
             if record.state == .suspect { node.meters.onLoop.suspicions += 1 }

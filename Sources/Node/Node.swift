@@ -3,6 +3,7 @@ import ApusJournal
 import ApusPeers
 public import ApusPrimitives
 public import ApusRegistry
+public import ApusSealing
 public import ApusService
 public import ApusTaskExecution
 import Dispatch
@@ -53,11 +54,12 @@ public final class Node: Sendable {
         // Links and clients of hosts that vanished would fill the limits of both; half a minute and three probes end them.
         let network = TCPNetwork(
             on: loop, keepAlive: TCPNetwork.KeepAlive(idle: .seconds(30), interval: .seconds(10), probes: 3))
-        let links = PeerLinks(
+        let door = try Door(configuration, view: stored.record.view, scheduler: loop)
+        let links = door.makeLinks(
             PeerLinks.Settings(
                 address: configuration.peer, clusterName: configuration.cluster,
                 node: NodeCore.identity(configuration, stored), cluster: stored.record.view?.cluster,
-                seed: random.next()), on: network, scheduler: loop)
+                seed: random.next()), on: network)
         clients = network
         let registry: any Registry =
             if let url {
@@ -69,7 +71,7 @@ public final class Node: Sendable {
         spareMemory = SpareMemory(on: discards)
         workFiles = WorkFiles(configuration.workDirectory, age: configuration.fileAge, logger: logger)
         var platform = NodePlatform(
-            scheduler: loop, transport: links, registry: registry, volume: volume,
+            scheduler: loop, transport: links, door: door, registry: registry, volume: volume,
             results: DiskVolume(configuration.dataDirectory, on: loop),
             openGossip: { received, unreachable in
                 try UDPSocket(
@@ -111,6 +113,9 @@ public final class Node: Sendable {
 
     /// The name service says now where the seeds are: they are asked.
     public func setSeeds(_ seeds: [Seed]) { core.setSeeds(seeds) }
+
+    /// The file of the cluster keys was read again. If it is bad, the node keeps what it has, and says so.
+    public func setKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) { loop.execute { [core] in core.setKeys(keys) } }
 
     public func stop() async {
         await core.stop()

@@ -1,5 +1,6 @@
 public import ApusJournal
 public import ApusPrimitives
+public import ApusSealing
 public import ApusService
 public import ApusTaskLedger
 
@@ -31,6 +32,10 @@ public struct NodeConfiguration: Sendable {
     public var sync: SyncPolicy
     /// What a node does that has lost the other half of a cluster of two, and knows of no tie-breaker.
     public var onSplit: SplitPolicy
+    /// The cluster keys at the start; nil: it has none. A cluster that is founded with a key lets nobody else in.
+    public var keys: KeyRing?
+    /// Somebody has said that the network is trusted: the node does not warn that it is open, and joins without a key.
+    public var isOpen = false
     /// A larger result is kept by some nodes as a file, and not in the ledger; at most `Limits.inlineResultBytes`.
     public var inlineResultBytes = Limits.inlineResultBytes
     /// Large results are compared with their checksums once in so long.

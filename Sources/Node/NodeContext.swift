@@ -14,6 +14,7 @@ final class NodeContext: Sendable {
     let scheduler: any Scheduler
     let loop: NodeLoop
     let transport: any PeerTransport
+    let door: Door
     let registry: any Registry
     let volume: any Volume
     /// For large results.
@@ -90,6 +91,7 @@ final class NodeContext: Sendable {
         loop = NodeLoop(platform.scheduler)
         began = platform.scheduler.now
         transport = platform.transport
+        door = platform.door
         registry = platform.registry
         volume = platform.volume
         resultFiles = platform.results

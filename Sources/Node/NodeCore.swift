@@ -64,6 +64,9 @@ package final class NodeCore: Sendable {
         await context.colleagues.ledgers.open(on: context.loop)
         // Before any primary can ask.
         await onLoop { [context] in
+            context.door.onRefusal = { [weak context] reason in
+                context?.ignore(reason, at: .clusterKey, "its connection is closed", isComplaint: false)
+            }
             guard let view = context.view else { return }
             context.replicas.recall(view)
         }
@@ -83,6 +86,7 @@ package final class NodeCore: Sendable {
             context.results.start()
             actors.desk.onLoop { $0.start() }
             context.activity.start()
+            if let notice = context.openNotice { context.logger.warning("\(notice)") }
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
     }

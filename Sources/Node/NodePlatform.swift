@@ -29,6 +29,7 @@ package struct NodePlatform: Sendable {
 
     package var scheduler: any Scheduler
     package var transport: any PeerTransport
+    package var door: Door
     package var registry: any Registry
     package var volume: any Volume
     /// For large results, in the same folder: they do not hold up the journal.
@@ -53,7 +54,7 @@ package struct NodePlatform: Sendable {
     package var seed: UInt64
 
     package init(
-        scheduler: any Scheduler, transport: any PeerTransport, registry: any Registry, volume: any Volume,
+        scheduler: any Scheduler, transport: any PeerTransport, door: Door, registry: any Registry, volume: any Volume,
         results: any Volume,
         openGossip: @escaping OpenGossip, observePauses: @escaping ObservePauses,
         lastTurn: @escaping @Sendable () -> Instant, turns: @escaping @Sendable () -> LoopTurns,
@@ -63,6 +64,7 @@ package struct NodePlatform: Sendable {
         self.suspects = suspects
         self.scheduler = scheduler
         self.transport = transport
+        self.door = door
         self.registry = registry
         self.volume = volume
         self.results = results

@@ -37,7 +37,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     let links: PeerLinks
     private var owner: (any ConnectionOwner)?
     private var state = State.connecting
-    private var stream: (any ByteStream)?
+    private(set) var stream: (any ByteStream)?
     private var parser = FrameParser()
     private var timer: (any ScheduledAction)?
     /// What `links` has counted of the parser's bytes.

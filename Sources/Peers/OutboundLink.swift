@@ -37,7 +37,8 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         dial()
     }
 
-    var queuedBytes: Int { if case .connected(let connection) = state { connection.queuedBytes } else { 0 } }
+    var connection: Connection? { if case .connected(let connection) = state { connection } else { nil } }
+    var queuedBytes: Int { connection?.queuedBytes ?? 0 }
 
     func request(_ frame: Frame, deadline: Instant, _ completion: @escaping PeerCompletion) {
         switch state {
@@ -61,16 +62,10 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     }
 
     /// Our identity has changed: the peer has to hear the new one.
-    func dialAgain() {
-        guard case .connected(let connection) = state else { return }
-        connection.close(.closed)
-    }
+    func dialAgain() { connection?.close(.closed) }
 
     /// We have learnt our cluster's id.
-    func reconsider() {
-        guard case .connected(let connection) = state else { return }
-        connection.reconsider()
-    }
+    func reconsider() { connection?.reconsider() }
 
     func end() {
         let last = state

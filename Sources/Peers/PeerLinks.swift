@@ -226,6 +226,16 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
 
     // MARK: Connections
 
+    /// Links to peers, and all other connections.
+    public var count: Int { outbound.count + others.count }
+
+    /// Ends connections with a goodbye, so that nobody takes it for the end of a process. Links to peers are dialled again.
+    public func close(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
+        let all = outbound.values.compactMap(\.connection) + others.values
+        let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }
+        for connection in unwanted.sorted(by: { $0.number < $1.number }).prefix(count) { connection.close(.closed) }
+    }
+
     func makeConnection(_ role: Connection.Role, owner: any ConnectionOwner) -> Connection {
         lastNumber += 1
         return Connection(number: lastNumber, role: role, owner: owner, links: self)

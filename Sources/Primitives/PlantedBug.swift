@@ -234,6 +234,10 @@ package enum PlantedBug: String, CaseIterable, Sendable {
 
     /// Whoever says hello may say everything.
     case strangersObeyed = "strangers-obeyed"
+    /// A node with a key takes datagrams that are not sealed.
+    case plainAccepted = "plain-accepted"
+    /// A datagram that names a key is taken as it is, if it does not open.
+    case tagIgnored = "tag-ignored"
     /// A client is told that its change is made before it is committed.
     case changeToldBeforeCommit = "change-told-before-commit"
     /// Who forgets the dead letters of one queue forgets those of the others as well.

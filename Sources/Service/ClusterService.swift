@@ -128,6 +128,9 @@ public protocol ClusterService: Sendable {
     /// What this node tells of itself alone.
     func metrics() async -> [Metric]
 
+    /// Which members have which cluster keys; nil: this node knows of no cluster yet.
+    func keyReport() async -> KeyReport?
+
     /// Whether the node makes progress: its loop turned within the last second.
     func isLive() async -> Bool
     /// Nil if the node takes submissions, else why it does not.

@@ -182,6 +182,8 @@ public struct ClusterReport: Sendable, Hashable {
     public var retention: NodeStatus.Retention
     /// What a user should know or do; empty if all is well.
     public var warnings: [String]
+    /// What a user should know of a cluster that is healthy all the same.
+    public var notices: [String] = []
 
     public init(
         name: String, id: ClusterID?, answeredBy: NodeName, viewNumber: UInt64, viewDigest: UInt64, viewsAgree: Bool,

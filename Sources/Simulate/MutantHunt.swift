@@ -37,6 +37,8 @@ struct MutantHunt {
         "empty-is-new": ["redis=1", "redis-forgets=1", "intensity=5"],
         "newcomers-strange": ["redis=1", "stranger=0"],
         "strangers-obeyed": ["intruder=1000"],
+        "plain-accepted": ["sealed=1"],
+        "tag-ignored": ["sealed=1"],
         "refusal-is-proof": ["nodes=2", "redis=0", "apart=1", "refusing=1000"],
         "keys-folded": ["keyed=100"],
         "outcomes-take-room": ["room=60", "load=400", "redis=1", "redis-down=1000"],

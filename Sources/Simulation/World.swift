@@ -2,6 +2,7 @@ package import ApusJournal
 package import ApusNodeCore
 package import ApusPeers
 package import ApusPrimitives
+import ApusSealing
 package import ApusTaskLedger
 package import Logging
 
@@ -32,6 +33,8 @@ package final class World: @unchecked Sendable {
     package let observations: Observations
     /// In the order in which they were added; `SimulatedNode.index` is the position here.
     package private(set) var nodes: [SimulatedNode] = []
+    /// What the file of a new node has; nil: the cluster has no key.
+    var keys: KeyRing?
     private var random: SeededGenerator
 
     package init(_ settings: WorldSettings) {
@@ -41,6 +44,7 @@ package final class World: @unchecked Sendable {
         network = VirtualNetwork(timeline: timeline, settings: settings.network, seed: random.next())
         redis = settings.hasRedis ? VirtualRedis(timeline: timeline, seed: random.next()) : nil
         observations = Observations(timeline: timeline)
+        if settings.isSealed { keys = KeyRing(ClusterKey(secret: Array(repeating: 1, count: Secret.bytes))) }
         for _ in 0..<settings.nodes { addNode() }
     }
 
@@ -129,6 +133,7 @@ package final class World: @unchecked Sendable {
         for node in nodes + strangers where node.isUp { node.crash(.kill) }
         timeline.end()
         beforeChange = {}
+        network.tap = nil
     }
 }
 
@@ -151,6 +156,8 @@ package struct WorldSettings: Sendable {
     package var stepCost = Duration.zero
     /// Each node has a machine of its own: what others' machines say of processes is no proof.
     package var areApart = false
+    /// Nodes have a cluster key.
+    package var isSealed = false
     /// The node that has no handler for `SimulatedHandler.rareType`.
     package var lacking: Int?
     /// Copies of each task.

@@ -90,6 +90,7 @@ private struct StableHash {
             mix(settings.requiresTokens ? 1 : 0)
             mix(settings.tokens) { $0.mix($1) }
         }
+        if settings.isSealed { mix("sealed") }
         mix(settings.applied) { hash, change in
             hash.mix(change.id)
             hash.mix(UInt64(change.refusal?.rawValue ?? 0))

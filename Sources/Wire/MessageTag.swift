@@ -41,6 +41,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case moments = 63
     case detour = 65
     case tokenless = 70
+    case keys = 71
     case mending = 72
 
     // Messages without an answer.

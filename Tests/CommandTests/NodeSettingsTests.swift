@@ -1,6 +1,7 @@
 import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
+import ApusSealing
 import Testing
 
 @testable import ApusCommand
@@ -27,6 +28,20 @@ struct NodeSettingsTests {
             Issue.record("threw \(error)")
             return []
         }
+    }
+
+    @Test func aClusterKeyIsTakenWhereOthersDoNotSeeItAndIsNeverShown() throws {
+        let key = ClusterKey.random()
+        let taken = try settings(environment: ["APUS_CLUSTER_KEY": key.line])
+        #expect(taken.clusterKey?.keys.first == key)
+        let told =
+            problems(flags: [.clusterKey: key.line]) + problems(environment: ["APUS_CLUSTER_KEY": key.line + "x"])
+            + problems(flags: [.clusterKey: "/nowhere"])
+        #expect(told.count == 3)
+        for (problem, words) in zip(told, ["every user of the machine", "damaged key in line 1", "No such file"]) {
+            #expect(problem.contains(words))
+        }
+        #expect(!(told + taken.shown.map(\.value)).contains { $0.contains(ClusterKey.prefix) })
     }
 
     @Test func nothingSaidGivesACompleteNode() throws {

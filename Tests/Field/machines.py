@@ -153,7 +153,8 @@ class Node:
         try:
             with self.network.inside():
                 link.connect()
-            link.request(method, path, None if body is None else json.dumps(body), {"Content-Type": "application/json"})
+            token = {"Authorization": f"Bearer {self.environment['APUS_TOKEN']}"} if "APUS_TOKEN" in self.environment else {}
+            link.request(method, path, None if body is None else json.dumps(body), {"Content-Type": "application/json", **token})
             answer = link.getresponse()
             text = answer.read().decode()
             return answer.status, json.loads(text) if "json" in answer.headers.get_content_type() else text

@@ -6,11 +6,11 @@ import pytest
 from machines import healthy, until
 
 
-def far_nodes(network, milliseconds, loss=0):
+def far_nodes(network, milliseconds, loss=0, environment=()):
     machines = [network.machine() for _ in range(3)]
     far = network.far(milliseconds, loss)
     seeds = ",".join(f"{machine.far}:9000" for machine in machines)
-    return [machine.node("--peer", f"{machine.far}:9000", "--seeds", seeds) for machine in machines], far
+    return [machine.node("--peer", f"{machine.far}:9000", "--seeds", seeds, environment=environment) for machine in machines], far
 
 
 @pytest.mark.parametrize("round_trip", [pytest.param(0.1, marks=pytest.mark.long), pytest.param(100, marks=pytest.mark.long), 600])
@@ -33,6 +33,18 @@ def test_views_change_and_kills_are_seen(network, round_trip):
     assert all("declared dead" not in node.log.read_text() for node in nodes), "no living node is called dead"
     print(f"measured: round trips of {round_trip} ms: healthy {formed:.1f} s after the start, a killed node replaced after {gone:.1f} s, healthy "
           f"{back:.1f} s after its return, suspicions {suspicions}")
+
+
+def test_links_with_a_key_are_made_though_they_take_one_more_round_trip(network):
+    keyed = {
+        "APUS_CLUSTER_KEY": "apuskey_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8NFEv3",
+        "APUS_TOKEN": "apus_root_9BG4r_eED3Z-8_6X5ExBmwN19PgRJxTFqlQzBZZIalhRltao"}
+    nodes, _ = far_nodes(network, 300, environment=keyed)
+    healthy(nodes)
+    nodes[1].completed(nodes[0].submit({"task_type": "noop"}, 20))
+    assert nodes[2].ask("GET", "/api/cluster/key")[1]["required"]
+    nodes[2].environment = {}
+    assert nodes[2].ask("GET", "/api/cluster")[0] == 401, "a cluster that is founded with a key wants tokens"
 
 
 def test_a_network_that_becomes_slow_stops_nothing(network):

@@ -35,6 +35,7 @@ final class FakeService: ClusterService {
         var queries: [TaskQuery] = []
         var page = TaskPage(tasks: [], next: nil, missing: [])
         var report = Samples.cluster
+        var keys = KeyReport(isRequired: false, members: [.init(name: Samples.cluster.answeredBy, keys: ["a1b2c3d4"])])
         var pulse = Samples.pulse
         var history = ClusterHistory(nodes: [:], missing: [])
         var isLive = true
@@ -329,6 +330,8 @@ final class FakeService: ClusterService {
     func cluster() async -> ClusterReport { update { $0.report } }
     func health() async -> NodeHealth { Samples.health }
     func metrics() async -> [Metric] { Samples.metrics }
+    func keyReport() async -> KeyReport? { update { $0.keys } }
+
     func isLive() async -> Bool { update { $0.isLive } }
     func unreadiness() async -> String? { update { $0.unreadiness } }
     func arrival() async -> String? { update { $0.arrival } }

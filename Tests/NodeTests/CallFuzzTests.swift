@@ -54,6 +54,7 @@ import Testing
             fuzz(.ready), fuzz(.types), fuzz(.keep), fuzz(.read), fuzz(.scrub), fuzz(.needed), fuzz(.doubt),
             fuzz(.status), fuzz(.order), fuzz(.schedules), fuzz(.pushPull), fuzz(.permit), fuzz(.installed),
             fuzz(.evidence), fuzz(.view), fuzz(.pulse), fuzz(.moments), fuzz(.detour), fuzz(.mending), fuzz(.tokenless),
+            fuzz(.keys),
         ]
         #expect(Set(tags) == Set(MessageTag.allCases), "a new message needs its `fuzz` above")
         #expect(counts.count { $0 > 0 } > counts.count / 2, "\(counts)")

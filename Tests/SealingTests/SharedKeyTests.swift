@@ -53,7 +53,7 @@ import Testing
         }
     }
 
-    @Test func connectionsAreListedAndClosedByTheirKey() async throws {
+    @Test func bothEndsKnowTheKeyOfAConnection() async throws {
         try await Bench.with { bench in
             let (dialler, acceptor) = (TestPolicy(), TestPolicy(key, other, acceptsPlain: true))
             let (near, far) = (bench.network(dialler), bench.network(acceptor))
@@ -62,16 +62,14 @@ import Testing
                 await bench.run { dialler.dialled = next }
                 let (end, _) = try await bench.connect(address, on: near)
                 await bench.run { end.write([0]) }
+                let own = await bench.run { end.stream.flatMap { SecureNetwork.connection(of: $0) } }
+                #expect(own == .init(key: next?.id, remote: address, isDialled: true))
             }
-            #expect(await bench.sees { far.connections.map(\.key) == [key.id, nil, other.id] })
-            #expect(await bench.run { near.connections.map(\.key) } == [key.id, nil, other.id])
-            #expect(await bench.run { near.connections.allSatisfy { $0.isDialled && $0.remote == address } })
-            await bench.run {
-                far.close { $0.key != other.id }
-                #expect(bench.accepted.allSatisfy { $0.failure == nil })
-            }
-            #expect(await bench.sees { bench.accepted.map(\.failure?.code) == [ECONNABORTED, ECONNABORTED, nil] })
-            #expect(await bench.run { far.connections.map(\.key) } == [other.id])
+            #expect(
+                await bench.sees {
+                    let theirs = bench.accepted.compactMap { $0.stream.flatMap { SecureNetwork.connection(of: $0) } }
+                    return theirs.map(\.key) == [key.id, nil, other.id] && !theirs.contains(where: \.isDialled)
+                })
         }
     }
 

@@ -17,7 +17,7 @@ import Testing
             .parentsEnded: 44, .keyed: 17, .ship: 18,
             .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
             .visit: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
-            .detour: 65, .tokenless: 70, .mending: 72,
+            .detour: 65, .tokenless: 70, .keys: 71, .mending: 72,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)

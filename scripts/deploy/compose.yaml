@@ -1,3 +1,4 @@
+# export APUS_CLUSTER_KEY=$(./cluster key new), once: without it the cluster is open to all containers of its network.
 # scripts/package && docker compose --file scripts/deploy/compose.yaml up --scale node=5
 # Three nodes unless said, at ports of this machine from 8001 up, and a Redis.
 name: apus
@@ -15,6 +16,7 @@ services:
     depends_on: [redis]
     environment:
       APUS_REGISTRY: redis://redis:6379/0
+      APUS_CLUSTER_KEY: ${APUS_CLUSTER_KEY:-}
     deploy:
       replicas: 3
     ports: ["127.0.0.1:8001-8032:8000"]

@@ -1,3 +1,4 @@
+# apus key new > cluster-key && kubectl create secret generic apus --from-file cluster-key
 # kubectl apply --filename scripts/deploy/kubernetes.yaml
 # Three nodes that find each other by the names of their pods; the image is the one of the Dockerfile beside this file.
 apiVersion: v1
@@ -64,6 +65,7 @@ spec:
           args:
             - --name=$(POD_NAME)
             - --seeds=apus-0.apus-peers:9000,apus-1.apus-peers:9000,apus-2.apus-peers:9000
+            - --cluster-key=/etc/apus/secret/cluster-key
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -92,6 +94,11 @@ spec:
             requests: {cpu: 500m, memory: 512Mi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/apus}
+            # As a folder: a file that is mounted alone does not change when the secret does.
+            - {name: key, mountPath: /etc/apus/secret, readOnly: true}
+      volumes:
+        - name: key
+          secret: {secretName: apus, defaultMode: 0440}
       securityContext:
         # What the container's user apus may write.
         fsGroup: 999

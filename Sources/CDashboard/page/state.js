@@ -4,7 +4,7 @@ import {clock, missing, now, sum} from "./format.js";
 import {server} from "./api.js";
 
 // `at`: when the newest sample was taken, by the cluster's clock. `heard`: when anything came, by this browser's.
-export const live = {members: [], cluster: null, sample: null, warnings: [], at: null, heard: 0, paused: false, rates: {flows: []}};
+export const live = {members: [], cluster: null, sample: null, warnings: [], notices: [], at: null, heard: 0, paused: false, rates: {flows: []}};
 
 let ends = [];
 
@@ -58,6 +58,7 @@ const handlers = {
   cluster({cluster}) {
     live.cluster = cluster;
     live.warnings = cluster.warnings;
+    live.notices = cluster.notices ?? [];
     for (const {name, state, http} of cluster.members) note(name, state, http);
   },
   member({name, state, at}) {

@@ -4,7 +4,7 @@ import Foundation
 import HTTPTypes
 import Synchronization
 
-/// The token that the verbs send: that of `APUS_TOKEN`, or else the operator's, made of `APUS_CLUSTER_KEY`.
+/// The token that the verbs send: that of `APUS_TOKEN`, or else the operator's, made of `APUS_CLUSTER_KEY` or of a private local cluster's key.
 struct Credentials: Sendable {
     var token: String?
     /// It is sent to other machines without TLS, too.
@@ -50,7 +50,9 @@ struct Credentials: Sendable {
 
     /// Members that a verb has learnt of by itself get no token if `check` would refuse them.
     func sign(_ headers: inout HTTPFields, for node: String) {
-        if let token, maySend(to: node) { headers[.authorization] = "Bearer \(token)" }
+        if let token = token ?? ClusterFolder().rootToken(for: node), maySend(to: node) {
+            headers[.authorization] = "Bearer \(token)"
+        }
     }
 
     private func maySend(to node: String) -> Bool {

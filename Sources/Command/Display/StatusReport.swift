@@ -101,7 +101,7 @@ struct StatusReport {
             lines += wrapped(text, width: width)
         }
         for loss in losses(cluster) { lines += wrapped(loss, width: width).map { terminal.paint($0, .red) } }
-        for warning in cluster.warnings {
+        for warning in cluster.warnings + (cluster.notices ?? []) {
             lines += wrapped("warning: " + warning, width: width).map { terminal.paint($0, .yellow) }
         }
         return lines

@@ -8,6 +8,8 @@ struct ClusterState: Codable, Equatable, Sendable {
     var version = currentVersion
     /// The name that its nodes are given. Released versions wrote `local` for all.
     var cluster = "local"
+    /// It has a key, and asks for tokens; nil: it has none.
+    var isPrivate: Bool?
     var redis: Redis?
     /// Ascending by index.
     var nodes: [Node] = []

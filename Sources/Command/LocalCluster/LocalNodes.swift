@@ -47,9 +47,12 @@ struct LocalNodes {
     func start(_ node: inout ClusterState.Node, in state: ClusterState) throws {
         try home.create(home.data(node))
         try home.create(home.workFolder)
+        var environment = ProcessInfo.processInfo.environment
+        if let redis = state.redis, let password = try home.redisPassword(of: state) {
+            environment[NodeSetting.registry.environmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
+        }
         node.process = try launchDetached(
-            executable, arguments(of: node, in: state), environment: ProcessInfo.processInfo.environment,
-            log: home.log(node))
+            executable, arguments(of: node, in: state), environment: environment, log: home.log(node))
         node.startedAt = .now
         node.lastAction = nil
     }
@@ -62,7 +65,11 @@ struct LocalNodes {
             "--advertise", "127.0.0.1", "--data", home.data(node), "--work", home.workFolder, "--cluster",
             state.cluster,
         ]
-        if let redis = state.redis { arguments += ["--registry", "redis://127.0.0.1:\(redis.port)/0"] }
+        if state.isPrivate == true {
+            arguments += [NodeSetting.clusterKey.flag, home.keyFile, NodeSetting.tokens.flag, "required"]
+        } else if let redis = state.redis {
+            arguments += ["--registry", "redis://127.0.0.1:\(redis.port)/0"]
+        }
         let seeds = state.nodes.filter { $0.index != node.index }.map { "127.0.0.1:\($0.peerPort)" }
         if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
         // What was said for all of them in the environment goes to them by itself.

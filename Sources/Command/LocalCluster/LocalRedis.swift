@@ -17,7 +17,7 @@ struct LocalRedis {
             return "Redis is running on port \(redis.port)"
         }
         let port = try port(for: state)
-        let process = try await start(port: port)
+        let process = try await start(port: port, password: try home.redisPassword(of: state))
         state.redis = ClusterState.Redis(port: port, process: process)
         try home.save(state)
         return "Redis started on port \(port)"
@@ -40,7 +40,7 @@ struct LocalRedis {
         return port
     }
 
-    private func start(port: UInt16) async throws -> ProcessIdentity {
+    private func start(port: UInt16, password: String?) async throws -> ProcessIdentity {
         guard let executable = findExecutable("redis-server") else {
             throw CommandFailure("redis-server is not installed: `scripts/setup` installs it")
         }
@@ -55,11 +55,11 @@ struct LocalRedis {
                 "--pidfile", home.redisFolder + "/pid", "--appendonly", isFollowing ? "yes" : "no",
                 // The log has everything: snapshots beside it would take as much time as the results themselves.
                 "--save", "",
-            ],
+            ] + (password == nil ? [] : ["--include", home.redisPasswordFile]),
             environment: ProcessInfo.processInfo.environment, log: log)
         let answers = try await eventually(within: .seconds(15), every: .milliseconds(20)) {
             guard process.isAlive else { return true }
-            return isItself(process, on: port)
+            return isItself(process, on: port, password: password)
         }
         guard answers, process.isAlive else {
             process.signal(SIGKILL)
@@ -74,13 +74,14 @@ struct LocalRedis {
     }
 
     /// Whether the Redis that answers on `port` is that process, and not another that was faster.
-    private func isItself(_ process: ProcessIdentity, on port: UInt16) -> Bool {
-        askRedis(port, "INFO server")?.contains("process_id:\(process.pid)\r\n") == true
+    private func isItself(_ process: ProcessIdentity, on port: UInt16, password: String?) -> Bool {
+        askRedis(port, (password.map { "AUTH \($0)\r\n" } ?? "") + "INFO server")?.contains(
+            "process_id:\(process.pid)\r\n") == true
     }
 }
 
 /// What the Redis on a port of this machine answers to one command, as far as it comes in one piece; nil if none listens.
-private func askRedis(_ port: UInt16, _ command: String) -> String? {
+func askRedis(_ port: UInt16, _ command: String) -> String? {
     let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
     guard descriptor >= 0 else { return nil }
     defer { close(descriptor) }

@@ -8,7 +8,6 @@ import ApusTaskExecution
 import ApusTaskHandlers
 import ApusWebServer
 import ArgumentParser
-import Foundation
 import Logging
 
 /// Composes a node out of its settings, and runs it until it is told to leave.
@@ -34,7 +33,7 @@ struct NodeRunner {
 
     /// - Parameter warnings: of what was said about its settings.
     func run(_ warnings: [String]) async throws {
-        let warnings = warnings + traceWarnings
+        let warnings = warnings + traceWarnings + [settings.clusterKey?.warning].compactMap(\.self)
         guard format == .json else {
             for warning in warnings { complain("warning: \(warning)") }
             return try await run()
@@ -56,8 +55,6 @@ struct NodeRunner {
                 "fewer programs run at a time than there are slots",
                 metadata: ["programs": "\(files.programs)", "reason": "\(OpenFiles.advice)"])
         }
-        let key = ProcessInfo.processInfo.environment["APUS_CLUSTER_KEY"]
-        let roots = try key.map { try KeyRing.read(setting: $0).keys.map(\.rootToken) } ?? []
         let seeds = settings.seeds.map { Seed(resolving: $0) }
         let https = try settings.httpCertificate.map {
             try CertificateKeeper(certificate: $0, key: settings.httpCertificateKey ?? $0)
@@ -73,7 +70,7 @@ struct NodeRunner {
                 logger: logger)
         } catch {
             await outbound.shutdown()
-            throw error
+            throw error is Door.Refusal ? CommandFailure("this node does not start: \(error)", code: 78) : error
         }
         var limits = ServerSettings()
         // Two addresses share them.
@@ -83,7 +80,7 @@ struct NodeRunner {
             node.service,
             addresses: [settings.http, settings.readOnly, settings.peer, settings.gossip].compactMap(\.self),
             isAlwaysRequired: settings.tokens == .required)
-        gate.setRootTokens(roots)
+        gate.setRootTokens(settings.clusterKey?.keys.rootTokens ?? [])
         let clients = https?.network(of: node) ?? node.clients
         var servers: [APIServer] = []
         for case (let address?, let isReadOnly) in [(settings.http, false), (settings.readOnly, true)] {
@@ -97,6 +94,8 @@ struct NodeRunner {
             at: node.service, client: outbound, secrets: settings.callbackSecrets, logger: logger)
         let watch = Task { [logger] in await SeedWatch(node: node, logger: logger).run(after: seeds) }
         defer { watch.cancel() }
+        let keys = Task { [settings] in await settings.clusterKey?.watch(for: node, gate) }
+        defer { keys.cancel() }
         do {
             try await NodeLife(node: node, servers: servers, endpoints: endpoints, logger: logger, format: format).run()
         } catch {
@@ -139,6 +138,8 @@ struct NodeRunner {
             workDirectory: settings.work, seeds: seeds, slots: settings.slots, maxQueued: settings.maxQueued,
             maxQueuedBytes: settings.maxQueuedBytes, copies: UInt8(settings.copies), sync: settings.sync,
             onSplit: settings.onSplit)
+        configuration.keys = settings.clusterKey?.keys
+        configuration.isOpen = settings.isOpen
         configuration.queues = settings.queues
         configuration.logLevel = logLevel
         if let https { configuration.certificate = { https.state } }

@@ -14,6 +14,8 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case registry
     case seeds
     case cluster
+    case clusterKey = "cluster-key"
+    case open
     case slots
     case queues
     case sync

@@ -3,6 +3,7 @@ import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
 import ApusRegistry
+import ApusSealing
 import ApusService
 import ApusTaskHandlers
 import Glibc
@@ -40,6 +41,10 @@ struct NodeSettings: Equatable, Sendable {
     var seeds: [Address]
     /// Nodes of another cluster are refused; also part of the registry's keys. `default`
     var cluster: String
+    /// Nil: other nodes are let in without one.
+    var clusterKey: ClusterKeySetting?
+    /// The network is trusted. `no`
+    var isOpen: Bool
     /// Tasks that run at a time: 1...1024. Twice the number of processors.
     var slots: Int
     /// The slots run tasks of these queues only; none: of all.
@@ -70,9 +75,9 @@ struct NodeSettings: Equatable, Sendable {
     var programs: String?
     /// The folder of the secrets that tasks may name. Nil: none.
     var secrets: SecretFolder?
-    /// Queues that have metrics of their own: 0...1000. 50
     /// Days; 0: for ever.
     var keepFiles: Int
+    /// Queues that have metrics of their own: 0...1000. 50
     var metricsQueues: Int
     /// `info`
     var logLevel: Logger.Level
@@ -112,6 +117,8 @@ extension NodeSettings {
         cluster = reader.value(.cluster, standard: "default", "1 to 63 of a-z 0-9 . _ -, the first a letter or digit") {
             NodeName.isValid($0) ? $0 : nil
         }
+        clusterKey = reader.clusterKey()
+        isOpen = reader.yesOrNo(.open)
         let standardSlots = min(max(2 * processors, Limits.slots.lowerBound), Limits.slots.upperBound)
         slots = reader.number(.slots, standard: standardSlots, in: Limits.slots)
         queues = reader.list(.queues, "names of queues (1 to 63 of a-z 0-9 . _ -, the first a letter or digit)") {
@@ -175,6 +182,8 @@ extension NodeSettings {
             case .registry: (setting, registryFile ?? registry?.description ?? "-")
             case .seeds: (setting, seeds.isEmpty ? "-" : seeds.map(\.description).joined(separator: ","))
             case .cluster: (setting, cluster)
+            case .clusterKey: (setting, clusterKey.map { $0.file ?? "keys \($0.keys)" } ?? "-")
+            case .open: (setting, isOpen ? "yes" : "no")
             case .slots: (setting, String(slots))
             case .queues: (setting, queues.isEmpty ? "-" : queues.joined(separator: ","))
             case .sync: (setting, sync.setting)

@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
@@ -18,6 +19,7 @@ struct SettingReader {
 
     mutating func complain(_ problem: String) { problems.append(problem) }
 
+    func said(_ setting: NodeSetting) -> (text: String, origin: SettingOrigin)? { sources.values[setting] }
     func isSaid(_ setting: NodeSetting) -> Bool { sources.values[setting] != nil }
 
     mutating func value<Value>(

@@ -13,7 +13,7 @@ struct WatchedFiles: Sendable {
         let description: String
     }
 
-    static let mostBytes = 64 << 10
+    static let mostBytes = SettingFile.mostBytes
 
     let paths: [String]
     var interval = Duration.seconds(10)

@@ -9,7 +9,7 @@ enum Schemas {
 
     private static let subjects: [[String: JSONValue]] = [
         ofTasks, ofDeadLetters, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps, ofLeases, ofTaskTypes, ofCluster,
-        ofNodes, ofWatching, ofMetrics, ofTokens, ["Problem": problem, "OpenAPI": ["type": "object"]],
+        ofNodes, ofWatching, ofMetrics, ofClusterKey, ofTokens, ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]
 
     // MARK: Parts

@@ -11,6 +11,7 @@ extension ViewKeeper {
         lastInstalled = view
         installedAt = node.now
         node.settings = view.settings
+        node.door.install(view)
         evidence.removeAll()
         positions.removeAll()
         rollCall = RollCall()

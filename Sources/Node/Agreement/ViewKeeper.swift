@@ -171,6 +171,7 @@ final class ViewKeeper: @unchecked Sendable {
             nextLook = node.now + Limits.viewTick
             noticeRegistry()
             catchUp()
+            node.lookAtDoor()
         }
         if rollCall.isOver(at: node.now) {
             rollCall.end()
@@ -301,7 +302,10 @@ final class ViewKeeper: @unchecked Sendable {
     }
 
     func found(_ cluster: ClusterID) {
-        handle(.found(cluster, ClusterSettings(copies: node.configuration.copies)))
+        var settings = ClusterSettings(copies: node.configuration.copies)
+        settings.isSealed = node.configuration.keys != nil
+        settings.requiresTokens = settings.isSealed
+        handle(.found(cluster, settings))
     }
 }
 

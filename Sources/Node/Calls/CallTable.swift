@@ -39,7 +39,7 @@ enum CallTable {
         Row(.keep), Row(.read), Row(.scrub), Row(.needed), Row(.doubt), Row(.mending),
         // The cluster.
         Row(.status), Row(.order), Row(.schedules), Row(.pushPull), Row(.permit), Row(.installed), Row(.evidence),
-        Row(.view), Row(.pulse), Row(.moments), Row(.detour), Row(.tokenless),
+        Row(.view), Row(.pulse), Row(.moments), Row(.detour), Row(.tokenless), Row(.keys),
     ]
 
     private static let byTag = Dictionary(rows.map { ($0.tag.rawValue, $0) }, uniquingKeysWith: { first, _ in first })

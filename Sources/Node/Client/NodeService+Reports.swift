@@ -111,13 +111,15 @@ extension NodeService {
             // With every copy of it, the number of its tasks is gone.
             ClusterReport.Loss(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
         }
-        let members = (all.members.map { report($0, all) } + absent(all)).sorted { $0.name < $1.name }
+        let members = (all.members.map { self.report($0, all) } + absent(all)).sorted { $0.name < $1.name }
         let warnings = await warnings(all, ledgers, members)
-        return ClusterReport(
+        var report = ClusterReport(
             name: node.configuration.cluster, id: view?.cluster, answeredBy: node.name, viewNumber: view?.number ?? 0,
             viewDigest: mine?.viewDigest ?? 0, viewsAgree: digests.count <= 1, voters: view?.voters.map(\.name) ?? [],
             copies: Int(view?.settings.copies ?? 0), members: members, ledgers: ledgers,
             takeovers: takeovers, losses: losses, letters: letters(all), retention: retention(all), warnings: warnings)
+        if let notice = await node.loop.run({ [node] in node.openNotice }) { report.notices.append(notice) }
+        return report
     }
 
     private func letters(_ all: Everybody) -> NodeStatus.Letters {

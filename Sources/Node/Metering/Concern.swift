@@ -12,6 +12,7 @@ struct Concern: Equatable, Sendable {
         case fullTable = "full_table"
         case missedSchedule = "missed_schedule"
         case missingLink = "missing_link"
+        case clusterKey = "cluster_key"
         case fullResults = "full_results"
         case shortResults = "short_results"
         case workFiles = "work_files"
@@ -54,7 +55,8 @@ extension OwnedQueue {
         return [
             (.notReady, [isDraining ? nil : unreadiness]), (.closedLedger, node.replicas.complaints),
             (.refusedCopy, complaints), (.fullTable, complaintsOfTables), (.missedSchedule, scheduleComplaints),
-            (.missingLink, linkComplaints), (.fullResults, results.full), (.shortResults, results.short),
+            (.missingLink, linkComplaints), (.clusterKey, node.keyComplaints), (.fullResults, results.full),
+            (.shortResults, results.short),
             (.workFiles, [node.workFiles?.complaint(of: node.name)]),
             (
                 .certificate,

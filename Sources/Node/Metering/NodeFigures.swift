@@ -28,6 +28,7 @@ struct NodeFigures: Sendable {
     var view: View?
     var mayStart: Bool
     var reachesMajority: Bool
+    var isOpen: Bool
     var journal: JournalStatus
     var syncTimes: Histogram
     /// Nil: there is no registry.
@@ -55,7 +56,7 @@ extension OwnedQueue {
             stolen: colleagues.slots.onLoop { $0.stolenCount },
             busySlots: colleagues.slots.onLoop { $0.running.count },
             members: colleagues.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
-            reachesMajority: node.fence.isValid, journal: node.ledgers.status,
+            reachesMajority: node.fence.isValid, isOpen: node.isOpenToOthers, journal: node.ledgers.status,
             syncTimes: node.ledgers.journal.syncTimes,
             isRegistryConnected: colleagues.registry.onLoop { $0.isConnected },
             unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,

@@ -134,6 +134,7 @@ extension NodeService {
             .gauge("apus_view_number", "The view that is installed.", Double(view?.number ?? 0)),
             .gauge("apus_may_start", "Whether this node may start tasks.", figures.mayStart),
             .gauge("apus_reaches_majority", "Whether a majority of the voters answers.", figures.reachesMajority),
+            .gauge("apus_open", "Whether other machines are let in as nodes without a cluster key.", figures.isOpen),
             .split(
                 "apus_ledgers", .gauge, "Ledgers that this node serves, by whether they have all their copies.",
                 by: "copies", [("whole", Double(whole)), ("short", Double(mine.count - whole))]),

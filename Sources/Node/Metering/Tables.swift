@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusSealing
 import ApusTaskLedger
 import ApusViews
 
@@ -13,7 +14,8 @@ extension OwnedQueue {
             refusals.figure(at: node.now), node.attendance.figure(at: node.now), actors.membership.onLoop { $0.figure },
             node.results.figure, node.tokenless.figure(at: node.now),
         ]
-        let others = actors.desk.onLoop { $0.figures } + node.tables + tablesOfCluster
+        let others =
+            actors.desk.onLoop { $0.figures } + node.tables + tablesOfCluster + node.door.keeper.figures(at: node.now)
         return (own + others).sorted { $0.name < $1.name }
     }
 

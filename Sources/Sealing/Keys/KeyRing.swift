@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusPrimitives
 import Foundation
 
@@ -7,7 +8,7 @@ import Foundation
 public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     public static let capacity = 8
     /// Of a file.
-    public static let bytes = 64 << 10
+    public static let bytes = SettingFile.mostBytes
 
     /// No message quotes a line: it may be a key but for one character.
     public enum Invalid: Error, Equatable, Sendable, CustomStringConvertible {
@@ -71,15 +72,17 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     /// - Parameter setting: the name of a file, or keys themselves.
     public static func read(setting: String) throws(Invalid) -> KeyRing {
         if isKey(setting) { return try KeyRing(text: setting) }
-        guard let file = fopen(setting, "re") else { throw .unreadable(String(cString: strerror(errno))) }
-        defer { fclose(file) }
-        var content = [UInt8](repeating: 0, count: bytes + 1)
-        let count = fread(&content, 1, bytes + 1, file)
-        guard ferror(file) == 0 else { throw .unreadable(String(cString: strerror(errno))) }
-        return try KeyRing(content: Array(content.prefix(count)))
+        let content: [UInt8]
+        do {
+            content = try SettingFile.bytes(at: setting)
+        } catch {
+            throw error.isTooLarge ? .tooLong : .unreadable(error.description)
+        }
+        return try KeyRing(content: content)
     }
 
     public var ids: [KeyID] { keys.map(\.id) }
+    public var rootTokens: [String] { keys.map(\.rootToken) }
 
     public subscript(id: KeyID) -> ClusterKey? { keys.first { $0.id == id } }
 

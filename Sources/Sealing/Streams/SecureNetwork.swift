@@ -9,8 +9,6 @@ public import ApusPrimitives
 public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
     /// A connection of which it is known how it speaks.
     public struct OpenConnection: Hashable, Sendable {
-        /// No other connection of this network has it.
-        public let number: UInt64
         /// Nil: it uses no cluster key.
         public let key: KeyID?
         public let remote: Address?
@@ -22,8 +20,6 @@ public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
     /// What is decrypted is lent from here. It has room for one read of the loop, and for a record that had begun before.
     let plain = UnsafeMutableRawBufferPointer.allocate(byteCount: 6 * TLSSession.recordBytes, alignment: 16)
     private let below: any StreamNetwork
-    private var streams: [UInt64: SecureStream] = [:]  // Bound: what their owners keep open.
-    private var lastNumber: UInt64 = 0
 
     init(_ role: any TLSRole, over below: any StreamNetwork, scheduler: any Scheduler) {
         self.role = role
@@ -40,33 +36,19 @@ public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
         try below.listen(
             at: address,
             onAccept: { [self] accepted, remote in
-                let stream = makeStream(remote, isDialled: false)
+                let stream = SecureStream(remote: remote, isDialled: false, network: self)
                 stream.accept(accepted)
                 onAccept(stream, remote)
             }, onFailure: onFailure)
     }
 
     public func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
-        let stream = makeStream(address, isDialled: true)
+        let stream = SecureStream(remote: address, isDialled: true, network: self)
         stream.setDelegate(delegate)
         stream.dial(address, on: below)
         return stream
     }
 
-    /// The oldest first. One that was accepted is among them once it has named its key, or has begun plainly.
-    public var connections: [OpenConnection] { streams.values.compactMap(\.listed).sorted { $0.number < $1.number } }
-
-    /// Ends connections at once. Both owners learn of it as of any lost connection, but not from within this call.
-    public func close(where isUnwanted: (OpenConnection) -> Bool) {
-        for connection in connections where isUnwanted(connection) { streams[connection.number]?.abort() }
-    }
-
-    private func makeStream(_ remote: Address?, isDialled: Bool) -> SecureStream {
-        lastNumber += 1
-        let stream = SecureStream(number: lastNumber, remote: remote, isDialled: isDialled, network: self)
-        streams[lastNumber] = stream
-        return stream
-    }
-
-    func closed(_ stream: SecureStream) { streams[stream.number] = nil }
+    /// Nil: it is no stream of such a network, or it is not known yet how it speaks.
+    public static func connection(of stream: any ByteStream) -> OpenConnection? { (stream as? SecureStream)?.listed }
 }

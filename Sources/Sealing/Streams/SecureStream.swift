@@ -25,7 +25,6 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     static let aheadBytes = 256 << 10
     private static let handshakeByte: UInt8 = 0x16
 
-    let number: UInt64
     private let remote: Address?
     private let isDialled: Bool
     private let network: SecureNetwork
@@ -51,8 +50,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private var isFinishing = false
     private var hasFinished = false
 
-    init(number: UInt64, remote: Address?, isDialled: Bool, network: SecureNetwork) {
-        self.number = number
+    init(remote: Address?, isDialled: Bool, network: SecureNetwork) {
         self.remote = remote
         self.isDialled = isDialled
         self.network = network
@@ -64,7 +62,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     var listed: SecureNetwork.OpenConnection? {
         let key = session?.sharedKey?.key?.id
         guard isDialled || key != nil || phase == .open || phase == .plain else { return nil }
-        return SecureNetwork.OpenConnection(number: number, key: key, remote: remote, isDialled: isDialled)
+        return SecureNetwork.OpenConnection(key: key, remote: remote, isDialled: isDialled)
     }
 
     // MARK: The beginning
@@ -319,9 +317,6 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         fail(error)
     }
 
-    /// Ends it as if it had been lost.
-    func abort() { failLater(problem(ECONNABORTED)) }
-
     func close() {
         delegate = nil
         shut()
@@ -345,7 +340,6 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         timer = nil
         below?.close()
         (below, session, held, unsent, unsentBytes) = (nil, nil, [], [], 0)
-        network.closed(self)
     }
 
     private func problem(_ failure: TLSFailure) -> SystemError { problem(EPROTO, failure.description) }

@@ -4,6 +4,7 @@ package import ApusNodeCore
 import ApusPeers
 package import ApusPrimitives
 import ApusRegistry
+import ApusSealing
 package import ApusService
 import ApusTaskExecution
 import Logging
@@ -68,6 +69,8 @@ package final class SimulatedNode: @unchecked Sendable {
     private var random: SeededGenerator
     unowned let world: World
     private let seeds: [Address]
+    /// What its file has.
+    private var keys: KeyRing?
     private var isPowered = true
     private var patience = Duration.seconds(25)
     /// Calls of clients that have no answer; what to do if the process ends.
@@ -83,6 +86,7 @@ package final class SimulatedNode: @unchecked Sendable {
         self.world = world
         self.seeds = seeds
         self.isStranger = isStranger
+        keys = isStranger ? nil : world.keys
         var random = SeededGenerator(seed: seed)
         guard let name = name ?? NodeName("n\(index + 1)") else { preconditionFailure("n1 is a name") }
         self.name = name
@@ -124,13 +128,14 @@ package final class SimulatedNode: @unchecked Sendable {
         let logger = world.logger(for: self)
         let recovered = Result {
             try world.timeline.enter(process, isOnLoop: true) {
-                try StoredNode(configuration, volume: volume, on: process, seed: seed, logger: logger)
+                let stored = try StoredNode(configuration, volume: volume, on: process, seed: seed, logger: logger)
+                return (stored, try Door(configuration, view: stored.record.view, scheduler: process))
             }
         }
         switch recovered {
         // Nothing here writes what cannot be read: a closed ledger is as bad as a refusal.
-        case .success(let stored) where !stored.closed.isEmpty: refuse("\(stored.closed)", process)
-        case .success(let stored): compose(configuration, process, volume, stored, logger)
+        case .success((let stored, _)) where !stored.closed.isEmpty: refuse("\(stored.closed)", process)
+        case .success((let stored, let door)): compose(configuration, process, volume, stored, door, logger)
         case .failure(let error): refuse("\(error)", process)
         }
     }
@@ -156,6 +161,7 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.queues = settings.queues[index] ?? []
         configuration.scrubInterval = settings.scrubInterval
         configuration.signsCallbacks = true
+        configuration.keys = keys
         configuration.tasksPerStep = settings.tasksPerStep
         configuration.readsBack = true
         configuration.maxKeyBytes = settings.maxKeyBytes
@@ -166,7 +172,7 @@ package final class SimulatedNode: @unchecked Sendable {
 
     private func compose(
         _ configuration: NodeConfiguration, _ process: VirtualProcess, _ volume: VirtualVolume, _ stored: StoredNode,
-        _ logger: Logger
+        _ door: Door, _ logger: Logger
     ) {
         let network = world.network
         let index = index
@@ -182,7 +188,7 @@ package final class SimulatedNode: @unchecked Sendable {
             VirtualRegistry($0, on: index, process: process, seed: random.next())
         }
         let platform = NodePlatform(
-            scheduler: process, transport: links, registry: registry ?? StaticRegistry(scheduler: process),
+            scheduler: process, transport: links, door: door, registry: registry ?? StaticRegistry(scheduler: process),
             volume: volume, results: results,
             openGossip: { received, unreachable in
                 VirtualDatagramChannel(
@@ -276,6 +282,14 @@ package final class SimulatedNode: @unchecked Sendable {
         patience = limit
         guard let process, let core else { return }
         process.perform { core.stopWaiting() }
+    }
+
+    /// Writes the file of the keys. A paused process reads it when it goes on.
+    func setKeys(_ keys: KeyRing) {
+        assertOutside()
+        self.keys = keys
+        guard let process, let core else { return }
+        process.perform { core.setKeys(.success(keys)) }
     }
 
     /// Wipes the disk; a process that runs is killed first.

@@ -21,6 +21,8 @@ public struct ClusterSettings: Hashable, Sendable {
     /// The changes that led here, the newest last: at most `Limits.appliedChanges`. A node that asked for one sees by it what
     /// became of it.
     public var applied: [AppliedChange]
+    /// Only nodes with the cluster key are heard.
+    public var isSealed = false
 
     public init(
         copies: UInt8 = 2, queues: [QueueSettings] = [], subscriptions: [Subscription] = [],

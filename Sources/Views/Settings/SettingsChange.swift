@@ -22,6 +22,8 @@ public enum SettingsOperation: Hashable, Sendable {
     /// By name; one that is not there is no error.
     case revokeToken(String)
     case requireTokens(Bool)
+    /// Whether only nodes with the cluster key are heard.
+    case seal(Bool)
 }
 
 /// A setting of a queue, and its new value; nil: as without the setting.
@@ -119,6 +121,7 @@ extension ClusterSettings {
         case .addToken(let token): try next.add(token)
         case .revokeToken(let name): next.tokens.removeAll { $0.name == name }
         case .requireTokens(let isRequired): next.requiresTokens = isRequired
+        case .seal(let isSealed): next.isSealed = isSealed
         }
         do throws(ViewError) {
             try next.validate()

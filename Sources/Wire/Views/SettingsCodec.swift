@@ -23,6 +23,8 @@ extension ByteWriter {
                 writer.array(value.tokens) { $0.tokenSettings($1) }
             }
         }
+        // Who does not know it would let everybody in.
+        if value.isSealed { field(4, isEssential: true) { $0.bool(true) } }
         endFields()
     }
 
@@ -113,6 +115,9 @@ extension ByteWriter {
         case .requireTokens(let isRequired):
             uint8(17)
             bool(isRequired)
+        case .seal(let isSealed):
+            uint8(20)
+            bool(isSealed)
         }
     }
 
@@ -185,6 +190,7 @@ extension ByteReader {
                 settings.tokens = try reader.array(upTo: Limits.tokens, "tokens") { (reader) throws(WireError) in
                     try reader.tokenSettings()
                 }
+            case 4: settings.isSealed = try reader.bool()
             default: return false
             }
             return true
@@ -271,6 +277,7 @@ extension ByteReader {
         case 15: .addToken(try tokenSettings())
         case 16: .revokeToken(try settingName("token"))
         case 17: .requireTokens(try bool())
+        case 20: .seal(try bool())
         default: throw .invalid("operation on the settings")
         }
     }

@@ -77,6 +77,20 @@ struct NodeVerb: AsyncParsableCommand {
     @Option(help: "Name of the cluster. (default: default)")
     var cluster: String?
 
+    @Option(
+        help: """
+            A file that `apus key new` has written, the same at all nodes; in the environment also the key itself. It is read \
+            again every 10 s, and at SIGHUP. (default: none: whoever reaches --peer is let in)
+            """)
+    var clusterKey: String?
+
+    @Option(
+        help: """
+            `yes`: the network is trusted. The node does not warn that it is open, and joins a cluster that has no key though it \
+            has one. (default: no)
+            """)
+    var open: String?
+
     @Option(help: "Tasks that run at a time, 1...1024. (default: twice the number of processors)")
     var slots: String?
 
@@ -186,6 +200,7 @@ struct NodeVerb: AsyncParsableCommand {
             .data: data, .work: work,
             .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .queues: queues, .sync: sync,
             .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,
+            .clusterKey: clusterKey, .open: open,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
             .secrets: secrets,
             .keepFiles: keepFiles, .metricsQueues: metricsQueues, .logLevel: logLevel, .logFormat: logFormat,
@@ -204,6 +219,8 @@ struct NodeVerb: AsyncParsableCommand {
                 throw CommandFailure("--config \(path) cannot be read: \(error)", code: error.isTooLarge ? 78 : 1)
             }
         }
+        // An attempt speaks to no other node, and must not fail by a file of keys that is being written.
+        let flags = attempt ? flags.merging([.clusterKey: ""]) { $1 } : flags
         let sources = SettingSources(flags: flags, environment: ProcessInfo.processInfo.environment, file: file)
         var settings: NodeSettings
         do {

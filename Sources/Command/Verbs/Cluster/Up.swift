@@ -40,6 +40,9 @@ struct Up: AsyncParsableCommand {
     @Option(help: "Cluster name, in a folder where no cluster is yet. (default: local- and four digits of its own)")
     var cluster: String?
 
+    @Flag(name: .customLong("private"), help: "Keeps other users of this machine out; of a cluster that is new.")
+    var isPrivate = false
+
     /// How many nodes one machine is asked to run.
     private static let countRange = 1...64
     private static let readyLimit = Duration.seconds(60)
@@ -110,6 +113,14 @@ struct Up: AsyncParsableCommand {
             throw CommandFailure(
                 "--copies is settled when a cluster is founded, and the one in \(home.path) is: `down --wipe` removes it"
             )
+        }
+        if isPrivate, state.isPrivate != true {
+            guard state.nodes.isEmpty, state.redis == nil else {
+                throw CommandFailure("the cluster in \(home.path) is not private: `down --wipe` removes it")
+            }
+            try home.makePrivate()
+            state.isPrivate = true
+            say("only who can read \(home.keyFile) is let in; `\(calledAs) token add` makes tokens for programs")
         }
 
         let nodes = try LocalNodes(home: home)

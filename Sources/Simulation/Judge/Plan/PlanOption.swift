@@ -71,6 +71,10 @@ package struct PlanOption: Sendable {
             "step", "tasks that a node goes through in one step; 2000: as a real one, and it gets thousands at once",
             [(5, 98), (Limits.tasksPerStep, 2)], in: 1...Limits.tasksPerStep),
         PlanOption("redis", "1: there is a Redis, 0: static seeds", [(0, 35), (1, 65)], in: 0...1),
+        PlanOption(
+            "sealed", "1: nodes have a cluster key, which is exchanged, and a stranger sends datagrams",
+            [(0, 85), (1, 15)],
+            in: 0...1),
         PlanOption("apart", "1: each node has a machine of its own", [(0, 40), (1, 60)], in: 0...1),
         PlanOption(
             "heft", "microseconds that a node takes for each task that it goes through",

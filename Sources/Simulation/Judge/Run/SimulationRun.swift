@@ -192,6 +192,10 @@ package final class SimulationRun: @unchecked Sendable {
             queues.look()
             stage.lookAtClocks()
         }
+        if world.settings.isSealed {
+            let locksmith = Locksmith(world, chronicle: chronicle)
+            every(Self.inspectionInterval) { [self] in found(locksmith.act()) }
+        }
         if plan.checksFence { every(Contacts.interval) { [self] in contacts.look() } }
         every(.milliseconds(500)) { [self] in
             found(injector.supervise())
@@ -455,6 +459,7 @@ extension WorldSettings {
         drift = Double(options["drift"]) / 1_000_000
         yieldChance = Double(options["yield"]) / 1000
         areApart = options["apart"] == 1
+        isSealed = options["sealed"] == 1
         // A few heavy tasks stand for thousands: where these are there, each takes next to no time.
         stepCost = options["step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["heft"]))
         lacking = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil

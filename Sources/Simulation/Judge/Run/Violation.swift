@@ -62,6 +62,7 @@ package enum Property: String, CaseIterable, Sendable {
     case longStep = "long-step"
     case livesAgain = "lives-again"
     case falseStranger = "false-stranger"
+    case forgeryHeard = "forgery-heard"
     // In the end
     case notFormed = "not-formed"
     case disagreement
@@ -136,6 +137,7 @@ package enum Property: String, CaseIterable, Sendable {
         case .refusedToStart: "a node refuses to start though nothing was wrong with its disk"
         case .livesAgain: "a generation lives again for a node that held it dead or gone"
         case .falseStranger: "a node of this cluster is taken for one of another"
+        case .forgeryHeard: "a node with a cluster key hears somebody who has none"
         case .longStep: "a node goes through many tasks at once: with a million it would be taken for dead"
         case .unbounded: "something has grown beyond its limit"
         case .notFormed: "the cluster does not form"

@@ -29,6 +29,8 @@ package final class VirtualNetwork: @unchecked Sendable {
     let timeline: Timeline
     package internal(set) var counters = NetworkCounters()
     var random: SeededGenerator
+    /// Sees each datagram that is on its way.
+    var tap: ((_ bytes: [UInt8], _ from: Int, _ to: Int) -> Void)?
     private var settings: NetworkSettings
     private var hosts: [Host] = []
     /// From one to another: `from * stride + to`.
@@ -242,6 +244,7 @@ package final class VirtualNetwork: @unchecked Sendable {
             counters.datagramsDropped += 1
             return
         }
+        tap?(bytes, node, target)
         let path = paths[node * stride + target].settings
         var copies = 1
         if random.chance(path.duplication) {
@@ -259,6 +262,11 @@ package final class VirtualNetwork: @unchecked Sendable {
                 detail: UInt64(truncatingIfNeeded: bytes.count)
             ) { [self] in arrived(bytes, from: node, at: target) }
         }
+    }
+
+    /// A datagram of somebody else, with the address of a node as its sender. Nothing comes back if nobody listens.
+    func inject(_ bytes: [UInt8], from node: Int, at target: Int) {
+        if hosts[target].gossip != nil { arrived(bytes, from: node, at: target) }
     }
 
     private func arrived(_ bytes: [UInt8], from node: Int, at target: Int) {

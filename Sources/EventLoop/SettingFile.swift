@@ -1,17 +1,22 @@
-import Foundation
+import Glibc
 
 /// A file that a setting names, or that has settings. A wrong name may lead to one without an end, so it is read up to a bound.
-enum SettingFile {
-    static let mostBytes = 64 << 10
+public enum SettingFile {
+    public static let mostBytes = 64 << 10
 
     /// Why it cannot be read.
-    struct Unreadable: Error, CustomStringConvertible {
-        let description: String
-        var isTooLarge = false
+    public struct Unreadable: Error, CustomStringConvertible {
+        public let description: String
+        public var isTooLarge = false
+
+        public init(description: String, isTooLarge: Bool = false) {
+            self.description = description
+            self.isTooLarge = isTooLarge
+        }
     }
 
     /// It may be a pipe, too.
-    static func bytes(at path: String) throws(Unreadable) -> [UInt8] {
+    public static func bytes(at path: String) throws(Unreadable) -> [UInt8] {
         guard let file = fopen(path, "re") else { throw Unreadable(description: String(cString: strerror(errno))) }
         defer { fclose(file) }
         var bytes = [UInt8](repeating: 0, count: mostBytes + 1)
