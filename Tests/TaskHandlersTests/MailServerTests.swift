@@ -69,13 +69,13 @@ import Testing
     @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func aMailIsGivenToItsServer() async throws {
         let server = try Oracle.Conversation(Self.script, work.path)
         defer { server.end() }
-        let port = try #require(try server.answer()["port"]?.count)
+        let port = try #require(try await server.answer()["port"]?.count)
         let address = "smtp://ann:secret@localhost:\(port)?ca=\(work.path)/ca.pem"
         let payload =
             #"{"to":"Ann <ann@example.com>","bcc":["bob@example.com"],"from":"shop@example.org","text":"one\n.\ntwo"}"#
         let result = try await send(address, payload)
         #expect(result["recipients"]?.count == 2)
-        let mail = try server.answer()
+        let mail = try await server.answer()
         #expect(mail["tls"] == .boolean(true))
         #expect(mail["from"]?.text == "shop@example.org")
         #expect(mail["to"] == .array([.string("ann@example.com"), .string("bob@example.com")]))
@@ -109,22 +109,22 @@ import Testing
     {
         let server = try Oracle.Conversation(Self.script, work.path)
         defer { server.end() }
-        let port = try #require(try server.answer()["port"]?.count)
+        let port = try #require(try await server.answer()["port"]?.count)
         _ = try await send("smtp://localhost:\(port)", #"{"to":"ann@example.com"}"#)
-        #expect(try server.answer()["tls"] == .boolean(true))
+        #expect(try await server.answer()["tls"] == .boolean(true))
     }
 
     /// It is told by a file when it may say that it takes the mail.
     @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func aSlowServerHoldsUpNobodyElse() async throws {
         let server = try Oracle.Conversation(Self.script, work.path)
         defer { server.end() }
-        let port = try #require(try server.answer()["port"]?.count)
+        let port = try #require(try await server.answer()["port"]?.count)
         async let slow = send("smtp://localhost:\(port)", #"{"to":"ann@example.com","text":"slow"}"#)
-        _ = try server.answer()
+        _ = try await server.answer()
         let web = try await TestServer { _ in .init() }
         #expect(try await work.run("http", #"{"url":"\#(web.url)"}"#)["status"]?.count == 200)
         _ = try await send("smtp://localhost:\(port)", #"{"to":"bob@example.com"}"#)
-        #expect(try server.answer()["to"] == .array([.string("bob@example.com")]))
+        #expect(try await server.answer()["to"] == .array([.string("bob@example.com")]))
         try work.write([], to: "go")
         _ = try await slow
         await web.stop()
@@ -134,7 +134,7 @@ import Testing
     @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func whatIsGivenUpConfusesNobody() async throws {
         let server = try Oracle.Conversation(Self.script, work.path)
         defer { server.end() }
-        let port = try #require(try server.answer()["port"]?.count)
+        let port = try #require(try await server.answer()["port"]?.count)
         func mail(_ text: String, endLimit: Duration) -> Mail {
             Mail(
                 Array("\r\n\(text)".utf8), from: "a@example.com", to: ["b@example.com"], by: "smtp://localhost:\(port)",
@@ -146,7 +146,7 @@ import Testing
         #expect(try await MailClient.send(mail("quick", endLimit: .seconds(50))) == .taken)
         let unwanted = mail("slow", endLimit: .seconds(50))
         let cancelled = Task { try await MailClient.send(unwanted) }
-        for _ in 0..<3 { _ = try server.answer() }
+        for _ in 0..<3 { _ = try await server.answer() }
         cancelled.cancel()
         await #expect(throws: NoAnswer.cancelled) { try await cancelled.value }
     }

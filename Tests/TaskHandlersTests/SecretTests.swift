@@ -202,7 +202,7 @@ import Testing
     @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func aMailServerGetsIt() async throws {
         let server = try Oracle.Conversation(Self.mailServer, "")
         defer { server.end() }
-        let port = try #require(try server.answer().count)
+        let port = try #require(try await server.answer().count)
         try vault.write("token-0123456789".utf8, to: "key")
         let handler = EmailHandler(
             server: try MailServer("smtp://127.0.0.1:\(port)"), secrets: try SecretFolder(vault.path))
@@ -212,7 +212,7 @@ import Testing
         try allow("key = email")
         let error = try #require(await #expect(throws: HandlerError.self) { try await handler.run(attempt) })
         try #require(error.message.contains("554 *** is wrong"), "\(error)")
-        #expect(try server.answer() == .string("token-0123456789"))
+        #expect(try await server.answer() == .string("token-0123456789"))
     }
 
     // MARK: The mask and the rules

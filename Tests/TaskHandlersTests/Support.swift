@@ -137,10 +137,15 @@ enum Oracle {
             try process.run()
         }
 
-        func answer() throws -> JSONValue {
-            var line: [UInt8] = []
-            while let byte = try output.fileHandleForReading.read(upToCount: 1)?.first, byte != UInt8(ascii: "\n") {
-                line.append(byte)
+        /// Waits on a thread of its own: the script may wait for a task that needs one of Swift's pool.
+        func answer() async throws -> JSONValue {
+            let descriptor = output.fileHandleForReading.fileDescriptor
+            let line: [UInt8] = await withCheckedContinuation { continuation in
+                Thread.detachNewThread {
+                    var (line, byte) = ([UInt8](), UInt8(0))
+                    while read(descriptor, &byte, 1) == 1, byte != UInt8(ascii: "\n") { line.append(byte) }
+                    continuation.resume(returning: line)
+                }
             }
             return try JSONParser.parse(line)
         }
