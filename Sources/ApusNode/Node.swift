@@ -55,7 +55,9 @@ public final class Node: Sendable {
             logger: logger)
         direct.open(DirectAPI(service: core.service, logger: logger))
         client = Client(cluster: direct)
-        gate = TokenGate(core.service, addresses: [configuration.http, configuration.peer, configuration.gossip])
+        gate = TokenGate(
+            core.service, addresses: [configuration.http, configuration.peer, configuration.gossip],
+            isAlwaysRequired: options.requiresTokens)
         gate.setRootTokens(configuration.keys?.rootTokens ?? [])
         server = APIServer(
             service: core.service, address: configuration.http, on: core.clients, scheduler: core.scheduler,

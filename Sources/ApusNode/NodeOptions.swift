@@ -24,13 +24,15 @@ public struct NodeOptions: Sendable {
     public var clusterKey: String?
     /// The network is trusted: the node does not warn that it has no key.
     public var isOpen = false
+    /// Clients need a token also where the cluster would not ask for one, as on loopback.
+    public var requiresTokens = false
     /// Tasks that run here at a time; nil: twice the processors.
     public var slots: Int?
 
     public init() {}
 
     /// From `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`, `APUS_REGISTRY`, `APUS_SEEDS`,
-    /// `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_OPEN` and `APUS_SLOTS`, as `apus node` reads them.
+    /// `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_OPEN`, `APUS_TOKENS` and `APUS_SLOTS`, as `apus node` reads them.
     public static func fromEnvironment() -> NodeOptions {
         func said(_ name: String) -> String? {
             ProcessInfo.processInfo.environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
@@ -50,6 +52,7 @@ public struct NodeOptions: Sendable {
         options.cluster = said("CLUSTER") ?? options.cluster
         options.clusterKey = said("CLUSTER_KEY")
         options.isOpen = ["yes", "true"].contains(said("OPEN"))
+        options.requiresTokens = said("TOKENS") == "required"
         options.slots = said("SLOTS").flatMap(Int.init)
         return options
     }

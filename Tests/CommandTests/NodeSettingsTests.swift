@@ -2,6 +2,7 @@ import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
 import ApusSealing
+import Foundation
 import Testing
 
 @testable import ApusCommand
@@ -42,6 +43,18 @@ struct NodeSettingsTests {
             #expect(problem.contains(words))
         }
         #expect(!(told + taken.shown.map(\.value)).contains { $0.contains(ClusterKey.prefix) })
+    }
+
+    @Test func aClusterKeyInTheWrongPlaceIsNeitherQuotedNorLeftToTasks() throws {
+        let key = ClusterKey.random()
+        #expect(try settings(file: "cluster-key = \"\(key.line)\"").clusterKey?.keys.first == key)
+        let told = SettingsError(problems: problems(file: key.line)).description
+        #expect(told.contains("apuskey_***") && !told.contains(key.line))
+        let work = FileManager.default.temporaryDirectory.path
+        let file = work + "/apus-key-\(key.id)"
+        try key.line.write(toFile: file, atomically: true, encoding: .utf8)
+        defer { unlink(file) }
+        #expect(problems(flags: [.clusterKey: file, .work: work]).first?.contains("is in the work folder") == true)
     }
 
     @Test func nothingSaidGivesACompleteNode() throws {

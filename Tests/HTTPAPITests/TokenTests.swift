@@ -209,12 +209,15 @@ import Testing
         _ = await api(.delete, "/api/tasks?all=true&dry_run=true", as: root)
         _ = await api(.patch, "/api/queues/mail", as: token, body: #"{"paused":true}"#)
         _ = await api(.delete, "/api/tokens/\(token)", as: root)
+        // It knows no trials, and does it.
+        _ = await api(.post, "/api/cluster/drain?dry_run=true", as: root)
         let lines = api.audit.map { line in ["who", "from", "what", "which", "outcome"].map { line[$0] ?? "" } }
         #expect(
             lines == [
                 ["root", "10.0.0.9", "addToken", "viewer", "201"],
                 ["viewer", "10.0.0.9", "changeQueue", "mail", "403"],
                 ["root", "10.0.0.9", "revokeToken", "***", "422"],
+                ["root", "10.0.0.9", "drainNode", "", "202"],
             ])
     }
 

@@ -87,6 +87,8 @@ import Testing
         let (one, other) = (try keeper([old]), try keeper([old]))
         send(other, one)
         one.replace(KeyRing(new), at: .zero)
+        // A link that fails says nothing of his keys.
+        one.dialFailed(there, at: .zero)
         one.release(for: [there], at: .zero)
         #expect(send(one, other).contains(.gossip(ping[...])) && one.key(accepting: old.id) == old)
         other.replace(KeyRing(new), at: .zero)

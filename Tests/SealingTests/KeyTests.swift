@@ -41,7 +41,7 @@ private func key(_ number: UInt8) -> ClusterKey { ClusterKey(secret: Array(repea
         let (first, second) = (key(1).line, key(2).line)
         let texts = [
             "\(first)\n\(second)\n", "\u{FEFF}\(first)\r\n\(second)", "# new\n  \(first) # June\n\n\(second)\t\n",
-            "\(first),\(second)", "\(first)\n\(second)\n\(first)\n",
+            "\(first),\(second)", "\"\(first)\" '\(second)'", "\(first)\n\(second)\n\(first)\n",
         ]
         for text in texts { #expect(try KeyRing(content: Array(text.utf8)).keys == [key(1), key(2)]) }
         let wide = try #require("\(first)\r\n\(second)\r\n".data(using: .utf16LittleEndian))

@@ -3,7 +3,8 @@ import Foundation
 
 /// What `up --private` adds, so that other users of the machine stay out: a cluster key, and a password of Redis.
 extension ClusterFolder {
-    var keyFile: String { path + "/cluster-key" }
+    /// Not `cluster-key`, as people call theirs: this one is written over, and removed.
+    var keyFile: String { path + "/private-cluster-key" }
     /// A line of Redis' own settings: its arguments can be read by everybody.
     var redisPasswordFile: String { path + "/redis-password" }
 

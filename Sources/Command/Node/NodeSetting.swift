@@ -73,8 +73,11 @@ struct SettingsError: Error, Equatable, CustomStringConvertible {
     var problems: [String]
 
     var description: String {
-        problems.count == 1
+        let text =
+            problems.count == 1
             ? problems[0]
             : "\(problems.count) settings are wrong:\n" + problems.map { "  " + $0 }.joined(separator: "\n")
+        // Problems quote what was said, and a cluster key may stand in the wrong place.
+        return text.replacing(/apuskey_[A-Za-z0-9_-]+/, with: "apuskey_***")
     }
 }

@@ -144,6 +144,9 @@ extension NodeSettings {
         logLevel = reader.word(.logLevel, standard: .info)
         logFormat = reader.word(.logFormat, standard: .auto)
 
+        reader.isKept(clusterKey?.file, of: .clusterKey, outside: work)
+        reader.isKept(httpCertificateKey, of: .httpCertificateKey, outside: work)
+        reader.isKept(registryFile, of: .registry, outside: work)
         let listeners: [(NodeSetting, Address?)] = [(.http, http), (.readOnly, readOnly), (.peer, peer)]
         for (place, (setting, address)) in listeners.enumerated() {
             guard let address, let other = listeners[..<place].first(where: { $0.1 == address }) else { continue }

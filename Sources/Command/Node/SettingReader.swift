@@ -81,18 +81,24 @@ struct SettingReader {
 
     /// - Parameter work: the work folder, whose files any task can read.
     mutating func secretFolder(outside work: String) -> SecretFolder? {
-        guard let said = sources.values[.secrets], !said.text.isEmpty else { return nil }
-        let paths = [said.text, work].map { URL(fileURLWithPath: $0).resolvingSymlinksInPath().pathComponents }
-        guard !paths[0].starts(with: paths[1]) else {
-            complain("\(said.origin): \"\(said.text)\" is in the work folder, whose files any task can read")
-            return nil
-        }
+        guard let said = sources.values[.secrets], !said.text.isEmpty, isKept(said.text, of: .secrets, outside: work)
+        else { return nil }
         do throws(SecretFolder.Invalid) {
             return try SecretFolder(said.text)
         } catch {
             complain("\(said.origin): \(error)")
             return nil
         }
+    }
+
+    /// Complains if the secret at `path` is in the work folder.
+    @discardableResult mutating func isKept(_ path: String?, of setting: NodeSetting, outside work: String) -> Bool {
+        guard let path else { return true }
+        let paths = [path, work].map { URL(fileURLWithPath: $0).resolvingSymlinksInPath().pathComponents }
+        guard paths[0].starts(with: paths[1]) else { return true }
+        let origin = sources.values[setting]?.origin.description ?? setting.flag
+        complain("\(origin): \"\(path)\" is in the work folder, whose files any task can read")
+        return false
     }
 
     /// What is in the file that was said; nil: it cannot be read.

@@ -19,11 +19,13 @@ extension API {
             }
             // What is only told can be kept back. What has changed something has to be answered, and routes that wait see to it.
             if route.method == .get, let problem = gate?.objection(to: caller, route.scope) { throw problem }
-            if route.isAudited, !request.isTrial { audit(route, request, of: caller, status: response.status.code) }
+            if route.isAudited, !request.isTrial(of: route) {
+                audit(route, request, of: caller, status: response.status.code)
+            }
             return response
         } catch let problem as Problem {
             let isRefusal = requests.noteRefusal(problem.document.status)
-            if isRefusal ? gate?.mayTellOfRefusal() == true : route.isAudited && !request.isTrial {
+            if isRefusal ? gate?.mayTellOfRefusal() == true : route.isAudited && !request.isTrial(of: route) {
                 audit(route, request, of: caller, status: problem.document.status)
             }
             throw problem
@@ -67,5 +69,9 @@ extension Route {
 }
 
 extension APIRequest {
-    fileprivate var isTrial: Bool { request.head.query?.split(separator: "&").contains("dry_run=true") == true }
+    /// Routes that know no trials may not read their query at all.
+    fileprivate func isTrial(of route: Route) -> Bool {
+        route.operation.parameters.contains { $0.name == "dry_run" }
+            && request.head.query?.split(separator: "&").contains("dry_run=true") == true
+    }
 }

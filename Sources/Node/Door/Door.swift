@@ -77,10 +77,10 @@ extension NodeContext {
         door.renewLinks?()
     }
 
-    /// Those of the view that live, and where they gossip.
+    /// Where the others gossip. Those who are gone are among them: they may be in the middle of a restart.
     var otherMembers: [(name: NodeName, address: Address)] {
-        colleagues.membership.onLoop { $0.members }.filter {
-            $0.state.isLiving && $0.id.name != name && view?.member($0.id) != nil
-        }.map { ($0.id.name, $0.profile.gossip) }
+        colleagues.membership.onLoop { $0.members }.filter { $0.id.name != name }.map {
+            ($0.id.name, $0.profile.gossip)
+        }
     }
 }

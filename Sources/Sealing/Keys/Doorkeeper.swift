@@ -34,6 +34,8 @@ public final class Doorkeeper {
         /// Nil: plain.
         var forms: Set<KeyID?>  // Bound: the keys of this node.
         var at: Instant
+        /// To be dialled with, since another key has failed after that datagram.
+        var guess: KeyID?
     }
 
     private struct Refused {
@@ -102,7 +104,8 @@ public final class Doorkeeper {
 
     /// Nil: plainly.
     public func key(toDial address: Address, at now: Instant) -> ClusterKey? {
-        commonKey(with: address, at: now) ?? (acceptsPlain ? nil : ring?.first)
+        let guess = heard.value(of: address, at: now)?.guess.flatMap { key(accepting: $0) }
+        return guess ?? commonKey(with: address, at: now) ?? (acceptsPlain ? nil : ring?.first)
     }
 
     /// The other side may have given that key up since it was last heard: the next dial tries another way.
@@ -111,7 +114,9 @@ public final class Doorkeeper {
             heard.remove(address)
             return
         }
-        heard.set(address, to: Heard(datagram: [], forms: [keys[(place + 1) % keys.count].id], at: now), at: now)
+        var known = heard.value(of: address, at: now) ?? Heard(datagram: [], forms: [], at: now)
+        known.guess = keys[(place + 1) % keys.count].id
+        heard.set(address, to: known, at: now)
     }
 
     /// What came from `source` is of a member that is reached at other addresses, too.

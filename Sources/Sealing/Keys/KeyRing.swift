@@ -41,11 +41,13 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
         keys = others.reduce(into: [first]) { keys, key in if !keys.contains(key) { keys.append(key) } }
     }
 
-    /// Empty lines, and what follows `#`, are skipped. Commas and spaces part keys as well, since a variable has one line.
+    /// Empty lines, and what follows `#`, are skipped. Commas, spaces and quotes part keys as well: a variable has one line, and may keep its quotes.
     public init(text: String) throws(Invalid) {
         var keys: [ClusterKey] = []
         for (index, line) in text.fileLines.enumerated() {
-            for word in line.prefix(while: { $0 != "#" }).split(whereSeparator: { $0.isWhitespace || $0 == "," }) {
+            for word in line.prefix(while: { $0 != "#" }).split(whereSeparator: {
+                $0.isWhitespace || ",\"'".contains($0)
+            }) {
                 do {
                     keys.append(try ClusterKey(line: String(word)))
                 } catch {
@@ -67,7 +69,7 @@ public struct KeyRing: Hashable, Sendable, CustomStringConvertible {
     }
 
     /// Whether a setting has keys themselves, and not the name of a file.
-    public static func isKey(_ setting: String) -> Bool { setting.contains(/^\s*apuskey_[A-Za-z0-9_-]{16}/) }
+    public static func isKey(_ setting: String) -> Bool { setting.contains(/apuskey_[A-Za-z0-9_-]{16}/) }
 
     /// - Parameter setting: the name of a file, or keys themselves.
     public static func read(setting: String) throws(Invalid) -> KeyRing {

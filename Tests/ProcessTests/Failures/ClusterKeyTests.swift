@@ -187,7 +187,11 @@ extension ProcessTests {
             #expect(try await Binary.run(submit, home: home.path).code == 0)
             let other = try await Binary.run(submit, home: supervisor.folder + "/other")
             #expect(other.code != 0 && other.output.contains("wants a token"), "\(other.output)")
-            #expect(askRedis(try #require(state.redis).port, "KEYS *")?.hasPrefix("-NOAUTH") == true)
+            let port = try #require(state.redis).port
+            let isRefused = try await eventually(within: .seconds(30), every: .milliseconds(20)) {
+                askRedis(port, "KEYS *")?.hasPrefix("-NOAUTH") == true
+            }
+            #expect(isRefused)
             let password = try #require(try home.redisPassword(of: state))
             for process in state.nodes.compactMap(\.process) {
                 #expect(try !String(contentsOfFile: "/proc/\(process.pid)/cmdline", encoding: .utf8).contains(password))

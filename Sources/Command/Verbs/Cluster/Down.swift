@@ -82,10 +82,8 @@ struct Down: AsyncParsableCommand {
     /// Only what this program put there: the folder may be one that the user named.
     private func remove(_ state: ClusterState, _ home: ClusterFolder) throws {
         let files = FileManager.default
-        let paths =
-            state.nodes.map(home.folder) + [
-                home.redisFolder, home.workFolder, home.stateFile, home.keyFile, home.redisPasswordFile,
-            ]
+        var paths = state.nodes.map(home.folder) + [home.redisFolder, home.workFolder, home.stateFile]
+        if state.isPrivate == true { paths += [home.keyFile, home.redisPasswordFile] }
         for path in paths where files.fileExists(atPath: path) { try files.removeItem(atPath: path) }
     }
 }
