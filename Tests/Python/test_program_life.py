@@ -150,13 +150,13 @@ def test_what_is_around_processes_and_loops(serve, node):
         def connection():
             state["sync"] = os.getpid()
             yield
-            print("closed", flush=True)
+            os.write(1, b"closed\\n")  # In one piece: three processes end together.
 
         @apus.lifespan
         async def pool():
             state["async"] = os.getpid()
             yield
-            print("closed async", flush=True)
+            os.write(1, b"closed async\\n")
 
         @apus.task
         def own() -> bool:
