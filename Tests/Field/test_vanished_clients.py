@@ -1,7 +1,5 @@
 """Clients whose machine vanishes give their places back."""
 
-import subprocess
-
 import pytest
 from machines import run, until
 
@@ -17,11 +15,12 @@ def test_who_vanishes_is_no_listener_any_more(network):
         """Who gets a place hears nothing after the beginning, and leaves again."""
         return node.ask("GET", stream, seconds=1)[0] == 503
 
-    # The last one is refused while `is_full` has its place, and has to come again.
-    listen = ["curl", "-sN", "--retry", "50", "--retry-delay", "1", "--max-time", "300", f"http://{node.machine.address}:8000{stream}"]
-    for _ in range(100):
-        network.start(listen, guest.space, stdout=subprocess.DEVNULL)
-    until(is_full, "all places are taken")
+    heard = [network.folder / f"events-{number}" for number in range(100)]
+    for file in heard:
+        network.start(["curl", "-sN", "--max-time", "300", "-o", file, f"http://{node.machine.address}:8000{stream}"], guest.space)
+    # Not by `is_full`, which would take the place of the last one.
+    until(lambda: all(file.exists() for file in heard), "all listen")
+    assert is_full()
     run("ip", "-n", guest.space, "link", "set", "eth0", "down")
     # The node hears nothing of them, says something after 15 s, and waits for 30.
     until(lambda: not is_full(), "there is room again", seconds=75)
