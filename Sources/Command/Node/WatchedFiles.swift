@@ -15,6 +15,9 @@ struct WatchedFiles: Sendable {
 
     static let mostBytes = SettingFile.mostBytes
 
+    /// Done once: Dispatch sets a handler for the first source of a signal, and a later call would take that away from all.
+    private static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
+
     let paths: [String]
     var interval = Duration.seconds(10)
 
@@ -42,7 +45,7 @@ struct WatchedFiles: Sendable {
     ///   - known: what has been taken at the start.
     ///   - take: says whether it has taken them. If not, the next look is offered in any case: a certificate gets valid by waiting.
     func watch(after known: Contents, _ take: (Result<Contents, Unreadable>) async -> Bool) async {
-        signal(SIGHUP, SIG_IGN)
+        _ = Self.ignoreHangUp
         guard !paths.contains(where: { Self.kind(of: $0) == S_IFIFO }) else { return }
         var taken: Contents? = known
         for await look in looks() {
