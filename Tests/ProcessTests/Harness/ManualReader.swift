@@ -100,10 +100,12 @@ struct ManualReader {
     /// Runs it to its end, and for a minute at most.
     private func bash(_ command: String) async throws -> (code: Int32, output: String) {
         let process = try start(command, log: "/output")
-        return (
-            try await exitCode(of: process, within: .seconds(70)),
-            try String(contentsOfFile: supervisor.folder + "/output", encoding: .utf8)
-        )
+        func output() throws -> String { try String(contentsOfFile: supervisor.folder + "/output", encoding: .utf8) }
+        do {
+            return (try await exitCode(of: process, within: .seconds(70)), try output())
+        } catch {
+            throw HarnessError("\(command)\n\(error):\n\(try output())")
+        }
     }
 
     private func start(_ command: String, log name: String) throws -> ProcessIdentity {

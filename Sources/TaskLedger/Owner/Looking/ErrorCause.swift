@@ -1,0 +1,162 @@
+public import ApusPrimitives
+
+/// What the text of a failure says: its cause, and where it happened. Ledgers keep only the text.
+///
+/// | the text | cause | place |
+/// | --- | --- | --- |
+/// | of the libraries of Apus | the first line | the second: `  at shop/pay.py:88 in charge, shop 42` |
+/// | a traceback of Python | the line after its last frame | the last frame that is of no package |
+/// | a `stack` of JavaScript | the first line | the first frame that is of no package |
+/// | any other | the first line | none |
+public struct ErrorCause: Hashable, Sendable {
+    public struct Place: Hashable, Sendable {
+        /// With its folder, and no more: each machine may have the code elsewhere.
+        public var file: String
+        public var line: Int
+        public var function: String
+
+        public var text: String { "\(file):\(line) in \(function)" }
+        /// Without the line, since each deploy moves it.
+        public var lasting: String { "\(file) in \(function)" }
+    }
+
+    public let type: String
+    /// One line of at most `Limits.causeBytes`, which does not repeat the type. It may be empty.
+    public private(set) var cause = ""
+    public private(set) var place: Place?
+    /// Of the code that failed, if its worker says so.
+    public private(set) var version: String?
+    /// What else the text has.
+    public private(set) var trace: String?
+
+    public init(of failure: TaskFailure) {
+        type = failure.type
+        let lines = failure.message.utf8.split(separator: 10, omittingEmptySubsequences: false).map {
+            Substring($0.last == 13 ? $0.dropLast() : $0)
+        }
+        guard let start = lines.firstIndex(where: { !$0.isEmpty }) else { return }
+        var line = lines[start]
+        // An exception without a text has no first line.
+        if let own = lines.prefix(2).firstIndex(where: { $0.hasPrefix("  at ") }), readOwn(lines[own].dropFirst(5)) {
+            line = own == 0 ? "" : lines[0]
+            trace = Self.joined(lines[(own + 1)...])
+        } else if line.hasPrefix("Traceback (") || line.hasPrefix("... ") || line.hasPrefix("  "),
+            let last = lines.lastIndex(where: { $0.hasPrefix(Self.frame) })
+        {
+            line = lines[last...].first { !$0.isEmpty && !$0.hasPrefix(" ") } ?? ""
+            let frames = lines.reversed().lazy.filter { $0.hasPrefix(Self.frame) }
+            place = (frames.first { !Self.isOfPackage($0) } ?? frames.first).flatMap(Self.python)
+            trace = failure.message
+        } else {
+            let frames = lines[start...].dropFirst().lazy.filter { $0.hasPrefix("    at ") }
+            place = frames.first { !Self.isOfPackage($0) }.flatMap(Self.javaScript)
+            trace = Self.joined(lines[(start + 1)...])
+        }
+        cause = String(withoutType(line)).start(upTo: Limits.causeBytes)
+    }
+
+    /// The same for all failures that one mistake causes in tasks of this type.
+    public func group(of taskType: String) -> ErrorGroupID {
+        ErrorGroupID(of: [taskType, type, ErrorPattern(of: cause).text, place?.lasting ?? ""])
+    }
+
+    private static let frame = "  File \""
+
+    /// `shop.errors.PaymentError: card expired` is `card expired`.
+    private func withoutType(_ line: Substring) -> Substring {
+        let head = line.prefix { $0 != ":" && $0 != " " }
+        guard head == type || head.hasSuffix("." + type) else { return line }
+        let rest = line[head.endIndex...]
+        return rest.isEmpty || rest.hasPrefix(": ") ? rest.dropFirst(2) : line
+    }
+
+    private mutating func readOwn(_ text: Substring) -> Bool {
+        guard let (spot, rest) = text.cut(at: " in "), let colon = spot.lastIndex(of: ":") else { return false }
+        let (function, app) = rest.cut(at: ", ") ?? (rest, "")
+        place = Self.place(spot[..<colon], spot[colon...].dropFirst(), function)
+        if place != nil, !app.isEmpty { version = String(app).start(upTo: Limits.placeBytes) }
+        return place != nil
+    }
+
+    private static func python(_ line: Substring) -> Place? {
+        guard let (path, rest) = line.dropFirst(frame.count).cut(at: "\", line "),
+            let (number, function) = rest.cut(at: ", in ")
+        else { return nil }
+        return place(path, number, function)
+    }
+
+    /// `    at charge (/app/shop/pay.js:88:11)`, or the same without a function.
+    private static func javaScript(_ line: Substring) -> Place? {
+        let (function, spot) = line.dropFirst(7).cut(at: " (") ?? ("<anonymous>", line.dropFirst(7))
+        let parts = spot.split(separator: ":")
+        guard parts.count >= 3 else { return nil }
+        return place(parts[parts.count - 3], parts[parts.count - 2], function)
+    }
+
+    private static func place(_ path: Substring, _ line: Substring, _ function: Substring) -> Place? {
+        guard let line = UInt32(line), !function.isEmpty else { return nil }
+        let file = path.split { $0 == "/" || $0 == "\\" }.suffix(2).joined(separator: "/")
+        return Place(
+            file: file.end(upTo: Limits.placeBytes), line: Int(line),
+            function: String(function).start(upTo: Limits.placeBytes))
+    }
+
+    private static func isOfPackage(_ frame: Substring) -> Bool {
+        ["-packages/", "/lib/python", "/apus.py", "<frozen ", "/node_modules/", "node:"].contains {
+            frame.cut(at: $0) != nil
+        }
+    }
+
+    private static func joined(_ lines: ArraySlice<Substring>) -> String? {
+        let rest = lines.drop(while: \.isEmpty)
+        return rest.isEmpty ? nil : rest.joined(separator: "\n")
+    }
+}
+
+/// Names a group of errors, at every node alike: eight hexadecimal digits.
+public struct ErrorGroupID: Hashable, Comparable, Sendable, CustomStringConvertible {
+    public let rawValue: UInt32
+
+    public init(rawValue: UInt32) { self.rawValue = rawValue }
+
+    public init?(_ text: String) {
+        guard text.utf8.count == 8, text.allSatisfy(\.isHexDigit), let value = UInt32(text, radix: 16) else {
+            return nil
+        }
+        rawValue = value
+    }
+
+    /// FNV-1a, since the hashes of Swift differ between processes.
+    init(of parts: [String]) {
+        var hash: UInt32 = 0x811C_9DC5
+        for part in parts {
+            for byte in part.utf8 { hash = (hash ^ UInt32(byte)) &* 0x0100_0193 }
+            hash = (hash ^ 0xFF) &* 0x0100_0193
+        }
+        rawValue = hash
+    }
+
+    public var description: String { String(String(UInt64(rawValue) | 1 << 32, radix: 16).dropFirst()) }
+
+    public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
+}
+
+extension Substring {
+    /// What stands before and after the first `mark`, which is ASCII. Bytes are compared, since that is many times faster.
+    fileprivate func cut(at mark: String) -> (Substring, Substring)? {
+        var start = utf8.startIndex
+        while let first = mark.utf8.first, let found = utf8[start...].firstIndex(of: first) {
+            if utf8[found...].starts(with: mark.utf8) {
+                return (Substring(utf8[..<found]), Substring(utf8[found...].dropFirst(mark.utf8.count)))
+            }
+            start = utf8.index(after: found)
+        }
+        return nil
+    }
+}
+
+extension Limits {
+    public static let causeBytes = 256
+    /// Each of the file, the function and the version of an error.
+    public static let placeBytes = 128
+}
