@@ -39,6 +39,8 @@ public struct ClusterDocument: EncodedDocument {
     public var warnings: [String]
     /// What a user should know, though it does not count against `status`; nil: a node of an earlier version has answered.
     public var notices: [String]?
+    /// Nil: a node is of an earlier version.
+    public var tasks: TaskSumsDocument?
 
     enum CodingKeys: String, CodingKey {
         case status, name, id
@@ -47,7 +49,7 @@ public struct ClusterDocument: EncodedDocument {
         case deadLetters = "dead_letters"
         case outcomes
         case queuedBytes = "queued_bytes"
-        case warnings, notices
+        case warnings, notices, tasks
     }
 
     public var isHealthy: Bool { status == "healthy" }
@@ -72,6 +74,7 @@ public struct ClusterDocument: EncodedDocument {
         lost = lostTasks.count == report.losses.count ? sum(lostTasks) : nil
         warnings = report.warnings
         notices = report.notices
+        tasks = report.tasks.map(TaskSumsDocument.init)
     }
 
     /// Nothing needs attention: all members alive (or gone as announced), of one view, every ledger available with all its

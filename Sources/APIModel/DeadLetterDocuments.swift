@@ -12,6 +12,8 @@ public struct DeadLetterChangeDocument: EncodedDocument {
     public var missing: [String]
     /// Of the ids that were given: no dead letters, or not to be reached now. Nil: of a version without it.
     public var skipped: [TaskID]?
+    /// Of a retry by a filter: what to ask for its outcome with.
+    public var id: String?
 
     public init(_ outcome: DeadLetterChangeOutcome, isPurge: Bool) {
         action = isPurge ? "purged" : "retried"
@@ -19,6 +21,7 @@ public struct DeadLetterChangeDocument: EncodedDocument {
         left = outcome.left
         missing = outcome.missing.map(\.rawValue)
         skipped = []
+        id = outcome.retry?.description
     }
 }
 

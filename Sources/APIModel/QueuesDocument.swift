@@ -37,6 +37,8 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var name: String
     /// Tasks by status; every status is there.
     public var depth: [String: Int]
+    /// Tasks that wait, by the name of their `WaitReason`; nil: a node is of an earlier version.
+    public var waiting: [String: UInt64]?
     /// How long the oldest ready task has been waiting; nil if none is ready.
     public var oldestAgeSeconds: Double?
     public var settings: QueueSettingsDocument
@@ -48,7 +50,7 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var missing: [String]
 
     enum CodingKeys: String, CodingKey {
-        case name, depth, missing, settings, recent
+        case name, depth, waiting, missing, settings, recent
         case heldTypes = "held_task_types"
         case oldestAgeSeconds = "oldest_age_seconds"
     }
@@ -56,6 +58,7 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
     public init(_ queue: QueueSummary) {
         name = queue.name
         depth = Dictionary(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, queue.depth[$0] ?? 0) })
+        waiting = queue.waiting?.named
         oldestAgeSeconds = queue.oldestAge.map { Double($0.milliseconds) / 1000 }
         settings = QueueSettingsDocument(queue.settings)
         recent = Recent(queue.statistics)
@@ -69,6 +72,7 @@ public struct QueueDocument: Hashable, Sendable, Decodable, JSONWritable {
             object.put(.depth) { json in
                 json.object(TaskStatus.allCases.map { (key: $0.name, value: depth[$0.name] ?? 0) })
             }
+            object.put(.waiting, waiting)
             object.put(.oldestAgeSeconds, oldestAgeSeconds)
             object.put(.settings, settings)
             object.put(.recent, recent)

@@ -47,9 +47,7 @@ extension EventsDocument.Event {
         term = transition.term?.rawValue
         priority = transition.priority.map { Int($0.rawValue) }
         counts = transition.kind == .interrupted ? transition.isBlamed : nil
-        error = transition.failure.map {
-            TaskDocument.Failure(type: $0.type, message: $0.message, isRetryable: $0.isRetryable)
-        }
+        error = transition.failure.map { TaskDocument.Failure($0) }
     }
 }
 
@@ -71,10 +69,13 @@ public struct WhyDocument: EncodedDocument {
     public var until: Timestamp?
     /// The tasks whose end it waits for.
     public var waitsFor: [TaskID]
+    /// The name of a `WaitReason`; nil: it does not wait.
+    public var waiting: String?
 
     enum CodingKeys: String, CodingKey {
         case id, status, node, reason, detail, ahead, until
         case waitsFor = "waits_for"
+        case waiting
     }
 
     public init(_ story: TaskStory) {
@@ -91,5 +92,6 @@ public struct WhyDocument: EncodedDocument {
         ahead = explanation.ahead
         until = explanation.until
         waitsFor = explanation.waitsFor
+        waiting = explanation.waiting?.name
     }
 }

@@ -20,9 +20,16 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var type: String
         public var message: String
         public var isRetryable: Bool
+        /// What the message says; nil: a node of an earlier version.
+        public var cause: String?
+        public var place: String?
+        public var version: String?
+        public var trace: String?
+        /// Only of a task's own error.
+        public var group: String?
 
         enum CodingKeys: String, CodingKey {
-            case type, message
+            case type, message, cause, place, version, trace, group
             case isRetryable = "retryable"
         }
     }
@@ -98,6 +105,9 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     /// The schedule whose firing it is, and for which time.
     public var schedule: String?
     public var scheduledFor: Timestamp?
+    public var workflow: TaskID?
+    /// The name of a `WaitReason`; only in listings.
+    public var waiting: String?
     public var createdAt: Timestamp
     /// When a scheduled task is due.
     public var runAt: Timestamp?
@@ -131,7 +141,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     enum CodingKeys: String, CodingKey {
         case id, status, queue, priority, node, attempt, run, interruptions, retry, timeout, delivery, metadata, worker,
             error
-        case payload, result, parents, schedule, callback, progress, checkpoint
+        case payload, result, parents, schedule, callback, progress, checkpoint, workflow, waiting
         case resultBytes = "result_bytes"
         case resultHolders = "result_holders"
         case scheduledFor = "scheduled_for"
@@ -194,9 +204,9 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         progress = task.progress.map {
             Progress(fraction: Double($0.thousandths) / 1000, note: $0.note, at: $0.at)
         }
-        error = task.failure.map {
-            Failure(type: $0.type, message: $0.message, isRetryable: $0.isRetryable)
-        }
+        error = task.failure.map { Failure($0, of: spec.type) }
+        workflow = spec.workflow?.workflow
+        waiting = task.waiting?.name
         dependsOn = spec.dependencies.parents
         onDependencyFailure = spec.dependencies.isEmpty ? nil : spec.dependencies.onFailure.name
         parents = Parent.all(spec.dependencies.parents, task.parents)
@@ -248,6 +258,8 @@ extension TaskDocument: JSONWritable {
             object.put(.onDependencyFailure, onDependencyFailure)
             object.put(.parents, parents)
             object.put(.callback, callback)
+            object.put(.workflow, workflow)
+            if payload == nil { object.put(.waiting, waiting) }
             if let payload {
                 object.put(.resultBytes, resultBytes)
                 object.put(.resultHolders, resultHolders)
@@ -295,9 +307,7 @@ extension TaskDocument.Parent: JSONWritable {
             Self(
                 id: id, status: outcome?.end.name, resultBytes: outcome?.resultBytes ?? 0,
                 result: outcome?.result.map { RawJSON($0) },
-                error: outcome?.failure.map {
-                    TaskDocument.Failure(type: $0.type, message: $0.message, isRetryable: $0.isRetryable)
-                })
+                error: outcome?.failure.map { TaskDocument.Failure($0) })
         }
     }
 
@@ -323,11 +333,27 @@ extension TaskDocument.Callback: JSONWritable {
 }
 
 extension TaskDocument.Failure: JSONWritable {
+    init(_ failure: TaskFailure, of taskType: String? = nil) {
+        let error = ErrorCause(of: failure)
+        self.init(
+            type: failure.type, message: failure.message, isRetryable: failure.isRetryable, cause: error.cause,
+            place: error.place?.text, version: error.version, trace: error.trace,
+            group: taskType.map { error.group(of: $0).description })
+    }
+
+    /// For a table: `PaymentError: card expired`.
+    public var line: String { cause == "" ? type : "\(type): \(cause ?? message)" }
+
     public func write(to json: inout JSONWriter) {
         json.object(CodingKeys.self) { object in
             object.put(.type, type)
             object.put(.message, message)
             object.put(.isRetryable, isRetryable)
+            object.put(.cause, cause)
+            object.put(.place, place)
+            object.put(.version, version)
+            object.put(.trace, trace)
+            object.put(.group, group)
         }
     }
 }

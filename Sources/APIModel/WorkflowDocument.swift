@@ -94,9 +94,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         createdAt = root.createdAt
         finishedAt = root.finishedAt
         callback = root.spec.callbackURL.map { TaskDocument.Callback(url: $0, taskID: root.deliveryID, status: nil) }
-        error = root.failure.map {
-            TaskDocument.Failure(type: $0.type, message: $0.message, isRetryable: $0.isRetryable)
-        }
+        error = root.failure.map { TaskDocument.Failure($0) }
         tasks = workflow.tasks.map { task in
             Task(task) { refs[$0] ?? $0.description }
         }
@@ -146,9 +144,7 @@ extension WorkflowDocument.Task {
         worker = task.worker?.rawValue
         startedAt = task.startedAt
         finishedAt = task.finishedAt
-        error = task.failure.map {
-            TaskDocument.Failure(type: $0.type, message: $0.message, isRetryable: $0.isRetryable)
-        }
+        error = task.failure.map { TaskDocument.Failure($0) }
     }
 }
 

@@ -3,9 +3,12 @@ public struct NodeStatus: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID
         public var open: UInt64
+        /// All tasks that it ever had; nil: a node of an earlier version.
+        public var counts: TaskCounts?
 
-        public init(id: LedgerID, open: UInt64) {
+        public init(id: LedgerID, open: UInt64, counts: TaskCounts? = nil) {
             self.id = id
+            self.counts = counts
             self.open = open
         }
     }
@@ -230,6 +233,8 @@ public struct NodeStatus: Hashable, Sendable {
     public var newTypes: [String] = []
     /// Which settings it can read beyond those of the first versions, as a number that grows.
     public var vocabulary: UInt64 = 0
+    /// Why its tasks wait; nil: a node of an earlier version.
+    public var waiting: [WaitingTasks]?
 
     public init(
         node: NodeID, viewNumber: UInt64, viewDigest: UInt64, load: LoadDigest, slotCount: UInt32, busy: [Slot],

@@ -242,6 +242,8 @@ package enum PlantedBug: String, CaseIterable, Sendable {
     case changeToldBeforeCommit = "change-told-before-commit"
     /// Who forgets the dead letters of one queue forgets those of the others as well.
     case purgeTakesAll = "purge-takes-all"
+    /// A new copy of a ledger does not learn how many tasks were forgotten.
+    case countsNotCopied = "counts-not-copied"
     /// Who cancels the tasks of one customer cancels those of the others as well.
     case cancelTakesAll = "cancel-takes-all"
     /// Who lists tasks is not told whose changed owners meanwhile, and were looked at by nobody.

@@ -18,6 +18,7 @@ public struct DeadLetterChange: Sendable, Hashable {
     public var age: Duration?
     /// The type of the last failure, or a part of its message.
     public var error: String?
+    public var group: ErrorGroupID?
 
     public init(
         isPurge: Bool, queue: String? = nil, taskType: String? = nil, age: Duration? = nil, error: String? = nil
@@ -36,6 +37,8 @@ public struct DeadLetterChangeOutcome: Sendable, Hashable {
     public var left: Int
     /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
     public var missing: [NodeName]
+    /// What to ask for its outcome with; nil: of a purge.
+    public var retry: RetryID?
 
     public init(done: Int, left: Int, missing: [NodeName]) {
         self.done = done
@@ -144,6 +147,8 @@ public struct Explanation: Sendable, Hashable {
     public var until: Timestamp?
     /// The tasks that it waits for.
     public var waitsFor: [TaskID]
+    /// Under which sums count it; nil: it does not wait.
+    public var waiting: WaitReason?
 
     public init(
         reason: Reason, detail: String, ahead: Int? = nil, until: Timestamp? = nil, waitsFor: [TaskID] = []

@@ -38,6 +38,10 @@ public protocol ClusterService: Sendable {
     func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome
     /// The dead letters that fit, by what they have in common.
     func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview
+    /// Errors by their cause, of a queue or a type if the query names one.
+    func errors(_ query: TaskQuery) async -> ErrorOverview
+    func outcome(of retry: RetryID) async -> RetryOutcome
+    func troubles() async -> TroubleReport
     /// What has happened to a task, and why it does not run.
     func story(of id: TaskID) async throws(Untold) -> TaskStory
 
@@ -301,6 +305,8 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var progress: TaskProgress?
     /// What the last attempt that said so has left for the next one: JSON; empty: nothing.
     public var checkpoint: [UInt8]
+    /// Only in lists; nil: it does not wait, or its owner is of an earlier version.
+    public var waiting: WaitReason?
 
     public init(
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,
@@ -379,6 +385,19 @@ public struct TaskQuery: Sendable, Hashable {
     public var since: Timestamp?
     /// How many tasks each owner looks at; nil: all.
     public var budget: Int?
+    /// Only tasks that have this somewhere: see `TextSearch`.
+    public var text: String?
+    /// Of workflows: only messages of topics, or none of these; nil: both.
+    public var isOfMessages: Bool?
+    /// `text` is looked for in payloads, too.
+    public var readsPayloads = false
+    /// Only these; none: any.
+    public var ids: [TaskID] = []
+    public var waiting: WaitReason?
+    /// Only the tasks of this workflow.
+    public var workflow: TaskID?
+    /// Only tasks whose last error is of this group.
+    public var group: ErrorGroupID?
 
     public init(
         statuses: Set<TaskStatus> = [], queue: String? = nil, taskType: String? = nil, age: Duration? = nil,

@@ -53,6 +53,8 @@ public struct QueueSummary: Sendable, Hashable {
     public var statistics: QueueStatistics
     /// Types of tasks that wait in it for a circuit breaker, ascending.
     public var heldTypes: [String] = []
+    /// Nil: a node is of an earlier version.
+    public var waiting: [WaitReason: UInt64]?  // Bound: reasons.
     /// Nodes that did not answer.
     public var missing: [NodeName]
 
@@ -184,6 +186,8 @@ public struct ClusterReport: Sendable, Hashable {
     public var warnings: [String]
     /// What a user should know of a cluster that is healthy all the same.
     public var notices: [String] = []
+    /// Nil: a node is of an earlier version.
+    public var tasks: TaskSums?
 
     public init(
         name: String, id: ClusterID?, answeredBy: NodeName, viewNumber: UInt64, viewDigest: UInt64, viewsAgree: Bool,

@@ -42,6 +42,9 @@ public struct WorkerSummary: Sendable, Hashable {
     public var taskTypes: [String]
     /// None: all.
     public var queues: [String]
+    /// Of very many only some are listed.
+    public var hasMoreTypes = false
+    public var hasMoreQueues = false
     /// Tasks that it runs at a time; nil: not known.
     public var slots: Int?
     /// Tasks that it has.

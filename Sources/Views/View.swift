@@ -91,6 +91,16 @@ public struct View: Hashable, Sendable {
     /// With two voters: the mark in the registry that makes claims about the next view count (`TieBreaker`). Nil: no
     /// claim counts, only proof.
     public var tieMark: UInt64?
+    /// The tasks of the ledgers that were deleted, so that the sums of the cluster do not fall.
+    public var retired = Retired()
+
+    /// No part of what is agreed on: views that differ only here are equal. A node of an earlier version leaves it out.
+    public struct Retired: Hashable, Sendable {
+        public var counts = TaskCounts()
+
+        public static func == (a: Retired, b: Retired) -> Bool { true }
+        public func hash(into hasher: inout Hasher) {}
+    }
 
     public init(
         number: UInt64, cluster: ClusterID, members: [Member], voters: [StoreHolder], ledgers: [LedgerAssignment],

@@ -43,6 +43,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case tokenless = 70
     case keys = 71
     case mending = 72
+    case errors = 79
+    case retried = 80
 
     // Messages without an answer.
     /// Also as a request, where no link is: answered by an empty frame.

@@ -261,6 +261,14 @@ final class FakeService: ClusterService {
         return Samples.letterGroups
     }
 
+    func errors(_ query: TaskQuery) async -> ErrorOverview {
+        update { $0.queries.append(query) }
+        return ErrorOverview(groups: ErrorGroups(), at: Samples.time, missing: [])
+    }
+
+    func outcome(of retry: RetryID) async -> RetryOutcome { RetryOutcome(id: retry, counts: TaskCounts(), missing: []) }
+    func troubles() async -> TroubleReport { TroubleReport(troubles: [Trouble(.cluster, .cluster, "a")], missing: []) }
+
     func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup {
         try update { $0.earlier[time] ?? .failure(.unknown) }.get()
     }

@@ -18,6 +18,7 @@ import Testing
             .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
             .visit: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
             .detour: 65, .tokenless: 70, .keys: 71, .mending: 72,
+            .errors: 79, .retried: 80,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)

@@ -8,6 +8,7 @@ struct StatusReport {
     var cluster: ClusterDocument?
     /// Nil: they are not known.
     var queues: QueuesDocument?
+    var troubles: [TroublesDocument.Line] = []
     /// Nil: the cluster is not ours.
     var local: ClusterState?
     var now: Date = .now
@@ -79,7 +80,11 @@ struct StatusReport {
         let nodes = "\(alive) of \(total) nodes alive, view \(cluster.view.number) (\(views))"
         var lines = packed(
             ["cluster \(terminal.paint(cluster.name, .bold)) (\(id)): \(health), \(nodes)"], width, terminal)
-        var tasks = ["tasks: \(waiting), \(ended)"]
+        var tasks = ["tasks: " + (cluster.tasks.map(WaitingText.sum) ?? "\(waiting), \(ended)")]
+        if let reasons = WaitingText.of(cluster.tasks?.reasons ?? [:], in: queues?.queues ?? []) {
+            lines += packed(tasks, width, terminal)
+            tasks = ["waiting: " + reasons]
+        }
         if let wait = longestWait(present) { tasks.append("longest wait \(wait)") }
         // Where no node was ever lost, this says nothing.
         if cluster.recovered > 0 || cluster.lost != 0 {
@@ -103,6 +108,12 @@ struct StatusReport {
         for loss in losses(cluster) { lines += wrapped(loss, width: width).map { terminal.paint($0, .red) } }
         for warning in cluster.warnings + (cluster.notices ?? []) {
             lines += wrapped("warning: " + warning, width: width).map { terminal.paint($0, .yellow) }
+        }
+        // The others are among the warnings.
+        for trouble in troubles where !["cluster", "breaker_open", "stuck"].contains(trouble.name) {
+            let seconds = trouble.since.map { max(0, now.timeIntervalSince1970 - Double($0.milliseconds) / 1000) }
+            let text = "needs somebody\(seconds.map { " since \(age($0))" } ?? ""): \(clipped(trouble.text, 400))"
+            lines += wrapped(text, width: width).map { terminal.paint($0, .yellow) }
         }
         return lines
     }
@@ -147,7 +158,7 @@ struct StatusReport {
             text += ", the oldest \(age(max(0, now.timeIntervalSince1970 - Double(oldest.milliseconds) / 1000))) old"
         }
         if letters.dropped > 0 { text += ", \(letters.dropped) dropped" }
-        return text + ": `\(calledAs) dlq list`"
+        return text + ": `\(calledAs) dlq`"
     }
 
     /// One line for each node whose tasks are gone.

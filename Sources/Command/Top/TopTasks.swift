@@ -84,7 +84,7 @@ struct TopTask: Equatable, Sendable {
         attempts = Int(task.attempt)
         node = task.worker
         owner = task.node
-        error = task.error.map { "\($0.type): \($0.message)" }
+        error = task.error?.line
     }
 
     /// Nil: the slot is free.

@@ -94,6 +94,10 @@ extension Queues {
                 table.rows.append(cells)
             }
             var lines = table.lines(width: terminal.columns ?? 120, terminal: terminal)
+            for queue in queues.queues {
+                guard let text = WaitingText.of(queue.waiting ?? [:]) else { continue }
+                lines += wrapped("\(clipped(queue.name, 24)): \(text)", width: terminal.columns)
+            }
             let missing = Set(queues.queues.flatMap(\.missing)).sorted()
             lines += wrapped(
                 "waiting counts: \(Self.rounded(queues.agingSeconds)) s make up for one priority, so a task is overtaken only by "

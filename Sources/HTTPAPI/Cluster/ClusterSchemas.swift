@@ -68,6 +68,7 @@ extension Schemas {
         "queued_bytes": described(count, "About what open tasks take, and outcomes that the registry lacks."),
         "losses": array(object(["ledger": count, "primary": string, "view": count, "tasks": nullable(count)])),
         "warnings": array(string),
+        "tasks": described(nullable(taskSums), "Null: a node is of an earlier version."),
         "notices": described(array(string), "What is to be known, though it does not count against `status`."),
     ])
 

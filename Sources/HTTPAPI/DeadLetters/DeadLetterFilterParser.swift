@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Reads which dead letters are meant: those of `ids`; or `queue`, `task_type`, `age` and `error`, all of which have to fit.
+/// Reads which dead letters are meant: those of `ids`; or `queue`, `task_type`, `age`, `error` and `group`, all of which have to fit.
 /// No body, none of them, or `all`: all dead letters.
 struct DeadLetterFilterParser {
     enum Choice {
@@ -11,7 +11,7 @@ struct DeadLetterFilterParser {
         case fitting(DeadLetterChange)
     }
 
-    private static let filters = ["queue", "task_type", "age", "error"]
+    private static let filters = ["queue", "task_type", "age", "error", "group"]
 
     static func parse(_ body: [UInt8], isPurge: Bool) throws(Problem) -> Choice {
         var sweep = DeadLetterChange(isPurge: isPurge)
@@ -51,6 +51,13 @@ struct DeadLetterFilterParser {
                 sweep.taskType = try reader.string(place)
                 if let type = sweep.taskType, !(1...Limits.nameBytes).contains(type.utf8.count) {
                     reader.report(place, "must be 1...\(Limits.nameBytes) bytes, got \(quoted(type))")
+                }
+            case "group":
+                guard let text = try reader.string(place) else { break }
+                sweep.group = ErrorGroupID(text)
+                if sweep.group == nil {
+                    reader.report(
+                        place, "must be the id of a group of errors (8 hexadecimal digits), got \(quoted(text))")
                 }
             case "age":
                 let age = try reader.seconds(place, upTo: Limits.horizonSeconds)

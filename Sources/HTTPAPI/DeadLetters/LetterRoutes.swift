@@ -60,6 +60,7 @@ extension Route {
             "age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(Limits.horizonSeconds))],
             "Only those that failed so many seconds ago, or earlier."),
         .query("error", ["type": "string"], "The type of the error, a part of its message, or the message of a group."),
+        .group, .text,
     ]
 
     private static func sweep(
@@ -80,7 +81,7 @@ extension Route {
 extension API {
     /// `GET /api/dead-letters`
     func letters(_ request: APIRequest) async throws -> Response {
-        let parameters = try request.query(["queue", "task_type", "age", "error", "limit", "cursor"])
+        let parameters = try request.query(["queue", "task_type", "age", "error", "group", "text", "limit", "cursor"])
         var query = try letterQuery(parameters)
         try readPage(parameters, into: &query)
         let page = await service.tasks(query)
@@ -89,7 +90,7 @@ extension API {
 
     /// `GET /api/dead-letters/groups`
     func letterGroups(_ request: APIRequest) async throws -> Response {
-        let query = try letterQuery(try request.query(["queue", "task_type", "age", "error"]))
+        let query = try letterQuery(try request.query(["queue", "task_type", "age", "error", "group", "text"]))
         let document = DeadLetterGroupsDocument(await service.letterGroups(query))
         return json(document, reserving: 256 + 512 * document.groups.count)
     }
@@ -178,6 +179,7 @@ extension Schemas {
             "queue": nullable(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"]),
             "task_type": nullable(["type": "string", "minLength": 1]),
             "age": seconds("Failed so long ago, or earlier.", upTo: Limits.horizonSeconds),
+            "group": described(nullable(errorGroup), "The `id` of a group of /api/errors."),
             "error": described(
                 nullable(string), "The type of the error, a part of its message, or the message of a group."),
         ],
@@ -190,6 +192,7 @@ extension Schemas {
             array(string),
             "Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out. Ask again."
         ),
+        "id": described(nullable(retryID), "For /api/dead-letters/retries; null: of a purge, or of `ids`."),
         "skipped": described(array(uuid), "Of `ids`: no dead letters, or not to be reached now."),
     ])
 

@@ -154,6 +154,7 @@ extension Schemas {
                     "wait": described(times, "Seconds until the first start."),
                     "run": described(times, "Seconds of attempts that completed or failed."),
                 ]), "What was measured in the last minute; times to 6 %."),
+            "waiting": described(nullable(waitReasons), "Why its tasks wait; null: a node is of an earlier version."),
             "held_task_types": described(
                 array(string), "Types whose tasks wait here for an open circuit breaker; see /api/task-types."),
             "missing": missing,

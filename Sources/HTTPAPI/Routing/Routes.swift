@@ -4,7 +4,8 @@ import HTTPTypes
 extension Route {
     /// All there is.
     static let all: [Route] =
-        tasks + changes + letters + workflows + queues + topics + schedules + apps + leases + taskTypes + cluster
+        tasks + changes + errors + letters + workflows + queues + topics + schedules + apps + leases + taskTypes
+        + cluster
         + watching + node + nodes + clusterKey + tokens + documentation + metrics
 
     private static let documentation: [Route] = [

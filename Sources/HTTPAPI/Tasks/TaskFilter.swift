@@ -5,7 +5,10 @@ import ApusTaskLedger
 /// Reads the filters that lists of tasks take in their query.
 extension API {
     static let metadataPrefix = "metadata."
-    static let taskFilters = ["status", "queue", "task_type", "schedule", "created_after", "created_before"]
+    static let taskFilters = [
+        "status", "queue", "task_type", "schedule", "created_after", "created_before", "text", "waiting", "workflow",
+        "group",
+    ]
 
     func taskQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(queue: try name("queue", parameters), taskType: try name("task_type", parameters))
@@ -25,8 +28,35 @@ extension API {
         try readPage(parameters, into: &query)
         try readTimes(parameters, into: &query)
         try readLabels(parameters, into: &query)
+        try readSearch(parameters, into: &query)
         query.budget = Limits.searchedTasks
         return query
+    }
+
+    /// `text`, `in`, `ids`, `waiting`, `workflow` and `group`.
+    func readSearch(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
+        func value<Value>(_ name: String, _ right: String, _ read: (String) -> Value?) throws(Problem) -> Value? {
+            guard let text = parameters[name] else { return nil }
+            guard let value = read(text) else {
+                throw Problem.invalid("?\(name)", "must be \(right), got \(quoted(text))")
+            }
+            return value
+        }
+        let text = try value("text", "at most \(Limits.searchedTextBytes) bytes") {
+            $0.utf8.count <= Limits.searchedTextBytes ? $0 : nil
+        }
+        query.text = text == "" ? nil : text
+        query.readsPayloads = try value("in", "payload") { $0 == "payload" ? query.text != nil : nil } ?? false
+        query.ids =
+            try value("ids", "up to \(Limits.listedIDs) ids of tasks, separated by commas") { text -> [TaskID]? in
+                let parts = text.split(separator: ",", omittingEmptySubsequences: false)
+                let ids = parts.compactMap { TaskID($0) }
+                return ids.count == parts.count && ids.count <= Limits.listedIDs ? ids : nil
+            } ?? []
+        let reasons = WaitReason.allCases.map(\.name).joined(separator: ", ")
+        query.waiting = try value("waiting", "one of \(reasons)") { WaitReason(name: $0) }
+        query.workflow = try value("workflow", "the id of a workflow (a UUID)") { TaskID($0) }
+        query.group = try value("group", "the id of a group of errors (8 hexadecimal digits)") { ErrorGroupID($0) }
     }
 
     /// Of a queue, or of a type. One that no task can have is a mistake.
@@ -76,7 +106,7 @@ extension API {
         return time
     }
 
-    /// `queue`, `task_type`, `age` and `error`.
+    /// `queue`, `task_type`, `age`, `error`, `group` and `text`.
     func letterQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(
             statuses: [.failed], queue: try name("queue", parameters), taskType: try name("task_type", parameters))
@@ -92,6 +122,7 @@ extension API {
             }
             query.error = error
         }
+        try readSearch(parameters, into: &query)
         return query
     }
 }

@@ -29,7 +29,7 @@ extension Route {
             method: .get, path: "/api/tasks", aliases: ["/tasks"], scope: .read, patterns: .filter,
             operation: Operation(
                 id: "listTasks", summary: "Tasks of the whole cluster, newest first, without payload and result.",
-                parameters: taskFilters(among: TaskStatus.allCases) + Operation.Parameter.page(of: "Tasks"),
+                parameters: taskFilters(among: TaskStatus.allCases) + [.ids] + Operation.Parameter.page(of: "Tasks"),
                 answers: [.init(status: 200, description: "A page.", schema: "TaskList")], problems: [.invalidInput]),
             handler: { try await $0.list($1) }),
         Route(
@@ -93,7 +93,10 @@ extension Route {
             .query("queue", ["type": "string"], "Only tasks of this queue."),
             .query("task_type", ["type": "string"], "Only tasks of this type."),
             .query("schedule", ["type": "string"], "Only tasks of this schedule."),
-            .metadata,
+            .metadata, .text,
+            .query("in", Schemas.words(["payload"]), "`text` is looked for in payloads, too."),
+            .query("waiting", Schemas.waitReason, "Only tasks that wait for this reason."),
+            .query("workflow", Schemas.uuid, "Only tasks of this workflow."), .group,
             .query("created_after", Schemas.time, "Only tasks that were submitted then or later."),
             .query("created_before", Schemas.time, "Only tasks that were submitted earlier."),
         ]
@@ -101,6 +104,14 @@ extension Route {
 }
 
 extension Operation.Parameter {
+    static let text = query(
+        "text", Schemas.searchedText,
+        "Only tasks with this in their type, queue, id, error, metadata, workflow, keys or submitter, in either case.")
+    static let group = query(
+        "group", Schemas.errorGroup, "Only tasks whose last error is of this group of /api/errors.")
+    fileprivate static let ids = query(
+        "ids", ["type": "array", "items": Schemas.uuid, "minItems": 1, "maxItems": .integer(Int64(Limits.listedIDs))],
+        "Only these, separated by commas. They are looked up, and nothing is searched.")
     fileprivate static let wait = Self(
         name: "wait", place: "query", schema: ["type": "number", "minimum": 0, "maximum": 60],
         description: "Seconds to wait for the end of the task.")
@@ -343,7 +354,8 @@ extension API {
 
     /// `GET /api/tasks`
     func list(_ request: APIRequest) async throws -> Response {
-        let parameters = try request.query(Self.taskFilters + ["limit", "cursor"], andAnyAfter: Self.metadataPrefix)
+        let parameters = try request.query(
+            Self.taskFilters + ["in", "ids", "limit", "cursor"], andAnyAfter: Self.metadataPrefix)
         let page = await service.tasks(try taskQuery(parameters))
         return json(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
     }
@@ -351,7 +363,7 @@ extension API {
     /// `DELETE /api/tasks`
     func cancelAll(_ request: APIRequest) async throws -> Response {
         let parameters = try request.query(
-            Self.taskFilters + ["cursor", "all", "dry_run"], andAnyAfter: Self.metadataPrefix)
+            Self.taskFilters + ["in", "cursor", "all", "dry_run"], andAnyAfter: Self.metadataPrefix)
         let isAll = try flag("all", parameters)
         let isFiltered = parameters.keys.contains { Self.taskFilters.contains($0) || $0.hasPrefix(Self.metadataPrefix) }
         if isAll, isFiltered { throw Problem.invalid("?all", "cannot be given together with a filter") }
@@ -359,6 +371,10 @@ extension API {
             throw Problem.invalid(
                 "?all",
                 "must be true to cancel all open tasks; else say which, by \(Self.taskFilters.joined(separator: ", "))")
+        }
+        // An empty text fits all tasks.
+        guard parameters["text"] != "" else {
+            throw Problem.invalid("?text", "must not be empty: say all=true for all")
         }
         var query = try taskQuery(parameters)
         if let status = query.statuses.first(where: \.isFinal) {

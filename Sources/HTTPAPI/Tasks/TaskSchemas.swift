@@ -57,9 +57,9 @@ extension Schemas {
         "idempotency_key": nullable(string), "ordering_key": nullable(string),
         "schedule": described(nullable(string), "The schedule whose firing it is, if any."),
         "scheduled_for": described(nullable(time), "The time for which that has fired."),
-        "cancel_requested": boolean,
+        "cancel_requested": boolean, "workflow": described(nullable(uuid), "The workflow that it belongs to."),
         "duplicates_discarded": count,
-        "error": nullable(object(["type": string, "message": string, "retryable": boolean])),
+        "error": nullable(failure),
         "progress": described(
             nullable(
                 object([
@@ -73,7 +73,7 @@ extension Schemas {
                     [
                         "id": uuid, "status": nullable(words(ParentOutcome.End.allCases.map(\.name))),
                         "result_bytes": count, "result": [:],
-                        "error": nullable(object(["type": string, "message": string, "retryable": boolean])),
+                        "error": nullable(failure),
                     ], optional: ["result"])),
             "The tasks of depends_on, as the task sees them; status is null until one has ended. A result that is too large to be "
                 + "handed on is left out."),
@@ -85,7 +85,8 @@ extension Schemas {
 
     private static let anything: JSONValue = [:]
 
-    private static let taskSummary = object(taskProperties)
+    private static let taskSummary = object(
+        taskProperties.merging(["waiting": described(nullable(waitReason), "Why it waits; null: it does not.")]) { $1 })
 
     private static let task = object(
         taskProperties.merging([
@@ -127,7 +128,7 @@ extension Schemas {
                 "term": described(nullable(count), "Of the ledger, when the attempt was granted."),
                 "priority": described(nullable(count), "What a change has set."),
                 "counts": described(nullable(boolean), "Whether an interruption counts towards poison."),
-                "error": nullable(object(["type": string, "message": string, "retryable": boolean])),
+                "error": nullable(failure),
             ])),
         "cut": described(count, "Earlier attempts, changes and runs that are not kept any more."),
     ])
@@ -138,6 +139,8 @@ extension Schemas {
         "ahead": described(nullable(count), "Ready tasks that come first."),
         "until": described(nullable(time), "When the reason is over, if that is known."),
         "waits_for": described(array(uuid), "The tasks whose end it waits for."),
+        "waiting": described(
+            nullable(waitReason), "Under which reason lists and sums have it; null: it does not wait."),
     ])
 
     static let cancelled = object([

@@ -90,15 +90,13 @@ extension Schemas {
         ]), "tasks": array(object(["ref": string, "id": uuid])),
     ])
 
-    private static let failure = nullable(object(["type": string, "message": string, "retryable": boolean]))
-
     static let workflowState = object([
         "id": uuid, "name": nullable(string),
         "status": words([
             "running", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
         ]), "node": nullable(string), "on_task_failure": words(["stop", "continue"]), "cancel_requested": boolean,
         "failed_by": described(nullable(string), "The task by which it fails."), "created_at": time,
-        "finished_at": nullable(time), "error": failure,
+        "finished_at": nullable(time), "error": nullable(failure),
         "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
         "progress": object([
             "total": count, "completed": count, "failed": count, "cancelled": count, "running": count,
@@ -108,7 +106,7 @@ extension Schemas {
             object([
                 "ref": string, "id": uuid, "role": words(["step", "compensation", "callback"]), "task_type": string,
                 "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
-                "started_at": nullable(time), "finished_at": nullable(time), "error": failure,
+                "started_at": nullable(time), "finished_at": nullable(time), "error": nullable(failure),
             ])), "edges": array(object(["from": string, "to": string])),
     ])
 

@@ -35,15 +35,20 @@ extension NodeService {
     func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome {
         let query = TaskQuery(
             statuses: [.failed], queue: sweep.queue, taskType: sweep.taskType, age: sweep.age, error: sweep.error)
-        let request = DeadLetterChangeRequest(isPurge: sweep.isPurge, filter: ListRequest(query, limit: 0))
+        var request = DeadLetterChangeRequest(isPurge: sweep.isPurge, filter: ListRequest(query, limit: 0))
+        request.filter.group = sweep.group
+        // No two retries begin in one microsecond by chance.
+        if !sweep.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
         let (answers, missing) = await changeAll(.sweep, request, isCommitted: \.isCommitted)
-        return DeadLetterChangeOutcome(
+        var outcome = DeadLetterChangeOutcome(
             done: answers.reduce(0) { $0 + Int(clamping: $1.done) },
             left: answers.reduce(0) { $0 + Int(clamping: $1.left) }, missing: missing)
+        outcome.retry = request.filter.retry.map { RetryID(number: $0, count: UInt32(clamping: outcome.done)) }
+        return outcome
     }
 
     func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> CancelAllOutcome {
-        let request = CancelAllRequest(isTrial: isTrial, filter: ListRequest(query, limit: 0))
+        let request = CancelAllRequest(isTrial: isTrial, filter: await listRequest(query, limit: 0))
         let (answers, missing) = await changeAll(.recall, request, isCommitted: \.isCommitted)
         return CancelAllOutcome(
             cancelled: answers.reduce(0) { $0 + Int(clamping: $1.cancelled) },
@@ -77,9 +82,11 @@ extension NodeService {
         let record = inspection.record
         let snapshot = TaskSnapshot(
             record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
+        var explanation = await explain(inspection, snapshot, owner)
+        explanation.waiting = await waitReason(inspection.cause, of: snapshot)
         return TaskStory(
             task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
-            cut: Int(record.history.cut), explanation: await explain(inspection, snapshot, owner))
+            cut: Int(record.history.cut), explanation: explanation)
     }
 
     /// The history comes from its owner; what does not change, and the result, with the task itself.
@@ -216,14 +223,11 @@ extension NodeService {
     /// Why no worker takes it, as far as the workers are the reason.
     private func whoServes(_ task: TaskSnapshot) async -> String {
         let (type, queue) = (task.spec.type, task.spec.queue)
-        // Of one with more types only some are known.
         let workers = await workforce().workers.filter { worker in
-            worker.state == .alive && (worker.taskTypes.contains(type) || worker.taskTypes.count == Limits.toldTypes)
+            worker.state == .alive && (worker.taskTypes.contains(type) || worker.hasMoreTypes)
         }
         guard !workers.isEmpty else { return "no worker that serves \"\(type)\" asks for tasks: start one" }
-        let fitting = workers.filter { worker in
-            worker.queues.isEmpty || worker.queues.contains(queue) || worker.queues.count == Limits.toldTypes
-        }
+        let fitting = workers.filter { $0.serves(TaskKind(queue: queue, type: type)) }
         guard !fitting.isEmpty else {
             return "the workers that serve \"\(type)\" take nothing of the queue \"\(queue)\""
         }

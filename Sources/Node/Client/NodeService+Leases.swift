@@ -152,9 +152,11 @@ extension NodeService {
 
     // MARK: Types
 
-    func taskTypeReports() async -> [TaskTypeReport] {
+    func taskTypeReports() async -> [TaskTypeReport] { await taskTypeReports(await everybody()) }
+
+    func taskTypeReports(_ all: Everybody) async -> [TaskTypeReport] {
         var reports: [String: TaskTypeReport] = [:]
-        let answers = await everybody().answers.sorted { $0.key < $1.key }
+        let answers = all.answers.sorted { $0.key < $1.key }
         for (name, status) in answers {
             for type in status.taskTypes where !type.hasPrefix(TaskSpec.reservedTypes) {
                 reports[type, default: TaskTypeReport(name: type)].nodes.append(name)

@@ -46,7 +46,7 @@ extension NodeService {
         }
     }
 
-    private func queues(_ all: Everybody) -> [QueueSummary] {
+    func queues(_ all: Everybody) -> [QueueSummary] {
         let settings = all.view?.settings ?? ClusterSettings()
         var found: [String: QueueSummary] = [:]
         for name in ["default"] + settings.queues.map(\.name) {
@@ -74,6 +74,10 @@ extension NodeService {
                 found[queue]?.heldTypes.sort()
             }
         }
+        if all.answers.values.allSatisfy({ $0.waiting != nil }) {
+            let rows = Dictionary(grouping: waiting(all), by: \.queue)
+            for name in found.keys { found[name]?.waiting = rows[name]?.byReason ?? [:] }
+        }
         return found.values.sorted { $0.name < $1.name }
     }
 
@@ -92,8 +96,9 @@ extension NodeService {
             completedTasks: await queue.completedCount, timestamp: node.timestamp)
     }
 
-    func cluster() async -> ClusterReport {
-        let all = await everybody()
+    func cluster() async -> ClusterReport { await cluster(await everybody()) }
+
+    func cluster(_ all: Everybody) async -> ClusterReport {
         let view = all.view
         let mine = all.answers[node.name]
         let digests = Set(all.answers.values.map { [$0.viewNumber, $0.viewDigest] })
@@ -119,6 +124,7 @@ extension NodeService {
             copies: Int(view?.settings.copies ?? 0), members: members, ledgers: ledgers,
             takeovers: takeovers, losses: losses, letters: letters(all), retention: retention(all), warnings: warnings)
         if let notice = await node.loop.run({ [node] in node.openNotice }) { report.notices.append(notice) }
+        report.tasks = sums(all)
         return report
     }
 

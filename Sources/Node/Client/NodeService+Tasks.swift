@@ -181,13 +181,15 @@ extension NodeService {
         }.map(\.primary.name)
     }
 
+    private typealias Word = (record: TaskRecord, owner: NodeName, waiting: WaitReason?)
+
     /// A task that changed owners meanwhile may be told by both: the one that has seen more of it counts.
-    private static func newestWords(in answers: [NodeName: ListReply]) -> [(record: TaskRecord, owner: NodeName)] {
-        var words: [TaskID: (record: TaskRecord, owner: NodeName)] = [:]
+    private static func newestWords(in answers: [NodeName: ListReply]) -> [Word] {
+        var words: [TaskID: Word] = [:]
         for (name, reply) in answers.sorted(by: { $0.key < $1.key }) {
-            for record in reply.tasks {
+            for (place, record) in reply.tasks.enumerated() {
                 if let known = words[record.id], known.record.progression >= record.progression { continue }
-                words[record.id] = (record, name)
+                words[record.id] = (record, name, place < reply.reasons.count ? reply.reasons[place] : nil)
             }
         }
         return Array(words.values)
@@ -195,7 +197,7 @@ extension NodeService {
 
     func tasks(_ query: TaskQuery) async -> TaskPage {
         // One more than a page, to see whether there is another.
-        let request = ListRequest(query, limit: query.limit + 1)
+        let request = await listRequest(query, limit: query.limit + 1)
         let (answers, missing) = await lookEverywhere(.list, request, within: .seconds(2))
         // Beyond the newest place where one of them stopped, older tasks of its own are not known.
         let end = answers.values.compactMap(\.stoppedAt).max()
@@ -203,10 +205,14 @@ extension NodeService {
             .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }
         let page = found.prefix(query.limit)
         let view = node.view
+        var tasks = page.map { word in
+            var task = TaskSnapshot(word.record, owner: word.owner, in: view, at: node.now, timestamp: node.timestamp)
+            task.waiting = word.waiting
+            return task
+        }
+        await markUnserved(&tasks)
         return TaskPage(
-            tasks: page.map {
-                TaskSnapshot($0.record, owner: $0.owner, in: view, at: node.now, timestamp: node.timestamp)
-            },
+            tasks: tasks,
             next: found.count > query.limit ? page.last?.record.id : end,
             searchedUntil: found.count < query.limit ? end : nil, missing: missing)
     }
@@ -245,6 +251,13 @@ extension ListRequest {
             schedule: query.schedule)
         labels = query.labels
         since = query.since
+        text = query.text
+        readsPayloads = query.readsPayloads
+        ids = query.ids
+        waiting = query.waiting
+        workflow = query.workflow
+        group = query.group
+        isOfMessages = query.isOfMessages
         budget = query.budget.map { UInt32(clamping: $0) }
     }
 }

@@ -50,7 +50,7 @@ extension NodeService {
         return ["tasks of \(owners) have fewer than \(view.settings.copies) copies: \(remedy)"]
     }
 
-    private func breakers(_ all: Everybody) -> [String] {
+    func breakers(_ all: Everybody) -> [String] {
         let types = Set(all.answers.values.flatMap(\.breakers).filter { $0.rest != nil }.map(\.taskType)).sorted()
         guard !types.isEmpty else { return [] }
         return [

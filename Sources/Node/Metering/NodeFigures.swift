@@ -44,6 +44,7 @@ struct NodeFigures: Sendable {
     var files: ResultRoom
     var concerns: [Concern]
     var workers: WorkerFigures
+    var waiting: [WaitingTasks]
 }
 
 extension OwnedQueue {
@@ -64,7 +65,7 @@ extension OwnedQueue {
             links: node.peers.values.count { node.isLinked($0) }, missingLinks: missingLinks.count,
             shortResults: node.results.short, lateSchedules: timetable.late.count,
             files: node.results.room, concerns: concerns,
-            workers: workerFigures)
+            workers: workerFigures, waiting: owner.waiting())
     }
 
     /// Those without counts of their own are together: paused if all of them are that have ready tasks. The age is that of the

@@ -9,6 +9,8 @@ final class NodeMeters: Sendable {
     /// What happens on the loop.
     struct OfLoop: Sendable {
         var tasks: TaskMeter
+        var errors = ErrorMeter()
+        var retries = RetryWatch()
         /// Of the queue: see `OwnedQueue+Turns`.
         var turns: UInt64 = 0
         var takeovers: UInt64 = 0
@@ -85,6 +87,7 @@ extension OwnedQueue {
     func takeUnwritten() -> [JournalRecord] {
         let records = owner.takeUnwritten()
         if !records.isEmpty { node.meters.onLoop.tasks.note(records, at: node.now) { owner.task($0) } }
+        node.meters.onLoop.errors.note(records) { owner.task($0) }
         return records
     }
 

@@ -7,7 +7,8 @@ import ApusViews
 /// The metrics of this node. `Metrics.md` of the manual has them in a table, which a test compares.
 extension NodeService {
     func metrics() async -> [Metric] {
-        let figures = await actors.queue.figures()
+        var figures = await actors.queue.figures()
+        figures.waiting = figures.waiting.marking(await unserved(among: figures.waiting.presumedServed))
         return byQueue(figures) + ofTasks(figures) + ofCluster(figures) + ofNode(figures) + ofTables(figures)
             + ProcessFigures.metrics
     }
@@ -54,6 +55,8 @@ extension NodeService {
         }
         let ends: [TaskStatus] = [.completed, .failed, .cancelled, .expired]
         let kept: [TaskStatus] = [.scheduled, .blocked, .pending, .processing, .failed]
+        let metered = Set(queues.map(\.counted.name))
+        let waiting = Dictionary(grouping: figures.waiting) { metered.contains($0.queue) ? $0.queue : TaskMeter.other }
         return [
             metric("apus_tasks_accepted_total", .counter, "Tasks that this node has accepted as their owner.") {
                 .number(Double($0.counted.accepted))
@@ -69,6 +72,10 @@ extension NodeService {
             },
             split("apus_tasks", .gauge, "Tasks that this node has now; failed: dead letters.", by: "status") { queue in
                 kept.map { ($0.name, Double(queue.now.depth[Int($0.rawValue)])) }
+            },
+            split("apus_tasks_waiting", .gauge, "Tasks of this node that wait.", by: "reason") { queue in
+                let counts = waiting[queue.counted.name]?.byReason ?? [:]
+                return WaitReason.allCases.map { ($0.name, Double(counts[$0] ?? 0)) }
             },
             metric(
                 "apus_queue_oldest_ready_age_seconds", .gauge,

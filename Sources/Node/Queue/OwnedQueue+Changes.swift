@@ -42,22 +42,3 @@ extension OwnedQueue {
             count: UInt64(letters.count), bytes: UInt64(letters.cost), oldest: letters.oldest, dropped: letters.dropped)
     }
 }
-
-extension ListRequest {
-    func fits(_ record: TaskRecord, at now: Timestamp) -> Bool {
-        guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
-            queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,
-            schedule == nil || record.spec.firing?.schedule == schedule
-        else { return false }
-        if let age {
-            guard let end = record.finishedAt, now.milliseconds - end.milliseconds >= age.milliseconds else {
-                return false
-            }
-        }
-        guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
-        guard let error else { return true }
-        guard let failure = record.failure else { return false }
-        return failure.type == error || failure.message.contains(error)
-            || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error
-    }
-}

@@ -24,13 +24,15 @@ extension OwnedQueue {
                 ends.tell(record.id, record)
                 if watchers.has(record.id) { ended.append(record) }
                 node.outcomes.ended(record)
+                node.meters.onLoop.retries.ended(record)
                 node.configuration.whenEnded?(record, node.timestamp)
             case .deposed(let copy): node.replicas.deposed(copy)
             case .ship(let shipment): ship(shipment)
             case .shardsShipped(let ledger, let term, let moves, let view):
                 tellVoters(.shardsShipped(ShippedShards(ledger: ledger, view: view, term: term, moves: moves)))
             case .drained(let ledger, let term, let view):
-                tellVoters(.drained(DrainedLedger(ledger: ledger, view: view, term: term)))
+                let counts = owner.copy(of: ledger)?.state.counts ?? TaskCounts()
+                tellVoters(.drained(DrainedLedger(ledger: ledger, view: view, term: term, counts: counts)))
             }
         }
         if !ended.isEmpty { tellWatchers(of: ended) }

@@ -6,33 +6,39 @@ import ApusWire
 extension OwnedQueue {
     func list(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
         let limit = min(Int(request.limit), Limits.pageTasks + 1)
-        let terms = owner.terms
+        let (terms, fits) = (owner.terms, sieve(request))
+        func told(_ record: TaskRecord) -> TaskRecord? {
+            let record = tellable(record)
+            return record.spec.isWorkflow == request.isOfWorkflows && fits(record, node.timestamp) ? record : nil
+        }
+        func answer(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil) {
+            reply(
+                ListReply(
+                    tasks: tasks.map { owner.withProgress($0).summary }, stoppedAt: stoppedAt,
+                    covered: covered(since: terms), reasons: tasks.map { owner.waitReason(of: $0) }
+                ).fitting)
+        }
+        guard request.ids.isEmpty else {
+            let ids = request.ids.filter { id in
+                request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
+            }
+            return answer(Array(Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(told) }.prefix(limit)))
+        }
         // The dead letters of a ledger that was just taken over are not known apart yet.
         if request.isOfLetters, !owner.isPassing {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
             return inSteps { [self] in
-                let isOver = owner.search(&search) { request.fits($0, at: node.timestamp) }
-                if isOver {
-                    reply(ListReply(tasks: search.tasks.map(\.summary), covered: covered(since: terms)).fitting)
-                }
+                let isOver = owner.search(&search) { fits($0, node.timestamp) }
+                if isOver { answer(search.tasks) }
                 return isOver
             }
         }
         var search = TaskSearch(
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
+        search.readsPayloads = request.readsPayloads
         inSteps { [self] in
-            let isOver = owner.search(&search) {
-                let record = tellable($0)
-                return record.spec.isWorkflow == request.isOfWorkflows && request.fits(record, at: node.timestamp)
-                    ? record : nil
-            }
-            if isOver {
-                reply(
-                    ListReply(
-                        tasks: search.tasks.map { owner.withProgress($0).summary }, stoppedAt: search.stoppedAt,
-                        covered: covered(since: terms)
-                    ).fitting)
-            }
+            let isOver = owner.search(&search, told: told)
+            if isOver { answer(search.tasks, stoppedAt: search.stoppedAt) }
             return isOver
         }
     }
@@ -40,9 +46,9 @@ extension OwnedQueue {
     func groupLetters(_ request: ListRequest, _ reply: @escaping @Sendable (GroupsReply) -> Void) {
         var walk = DeadLetterWalk()
         let terms = owner.terms
-        let now = node.timestamp
+        let (now, fits) = (node.timestamp, sieve(request))
         inSteps { [self] in
-            owner.groupLetters(&walk) { request.fits($0, at: now) }
+            owner.groupLetters(&walk) { fits($0, now) }
             if walk.isOver { reply(GroupsReply(groups: walk.groups, covered: covered(since: terms))) }
             return walk.isOver
         }
@@ -74,5 +80,7 @@ extension OwnedQueue {
 }
 
 extension ListRequest {
-    fileprivate var isOfLetters: Bool { statuses == 1 << TaskStatus.failed.rawValue && !isOfWorkflows }
+    fileprivate var isOfLetters: Bool {
+        statuses == 1 << TaskStatus.failed.rawValue && !isOfWorkflows && !readsPayloads
+    }
 }

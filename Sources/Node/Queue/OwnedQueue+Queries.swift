@@ -241,6 +241,10 @@ extension OwnedQueue {
         status.complaints = concerns.filter { !$0.kind.isToldTogether }.map(\.text)
         status.workers = node.attendance.notes(at: node.now)
         status.shares = shares
+        status.waiting = owner.waiting()
+        for (place, ledger) in status.ledgers.enumerated() {
+            status.ledgers[place].counts = owner.copy(of: ledger.id)?.state.counts ?? TaskCounts()
+        }
         status.vocabulary = Limits.vocabulary
         status.newTypes = node.colleagues.desk.onLoop { $0.newTypes }
         status.registryProblem = node.colleagues.registry.onLoop { $0.problem }

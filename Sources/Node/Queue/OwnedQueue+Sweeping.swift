@@ -36,6 +36,7 @@ extension OwnedQueue {
                 // As of the request: what fails while the sweep goes on comes into no age that was asked for.
                 return request.filter.fits(record, at: tally.began)
             })
+        if let retry = request.filter.retry { node.meters.onLoop.retries.begun(sweep.begun, by: retry) }
         if sweep.done > before { turn() }
         guard sweep.isOver else {
             return node.scheduler.execute { [self, sweep] in onLoop { $0.sweep(sweep, request, tally, reply) } }
@@ -59,6 +60,8 @@ extension OwnedQueue {
         #endif
         var search = TaskSearch(
             before: filter.before, since: filter.since, limit: 1, budget: filter.budget.map { max(1, Int($0)) })
+        search.readsPayloads = filter.readsPayloads
+        let fits = sieve(filter)
         let tally = Tally(began: node.timestamp, terms: owner.terms)
         var told = CancelAllReply(cancelled: 0, requested: 0, stoppedAt: nil, isCommitted: true)
         var found: ArraySlice<TaskID> = []
@@ -67,7 +70,7 @@ extension OwnedQueue {
         inSteps { [self] in
             if found.isEmpty {
                 isSearched = owner.search(&search) { record in
-                    guard filter.fits(record, at: tally.began), owner.isRecallable(record) else { return nil }
+                    guard fits(record, tally.began), owner.isRecallable(record) else { return nil }
                     if request.isTrial {
                         told.count(record.lease == nil ? .cancelled : .requested)
                     } else {

@@ -11,10 +11,9 @@ extension NodeService {
         return answer
     }
 
-    func workforce() async -> Workforce {
-        let all = await everybody()
-        return Workforce(nodes: workers(all), workers: workerReports(all))
-    }
+    func workforce() async -> Workforce { workforce(await everybody()) }
+
+    func workforce(_ all: Everybody) -> Workforce { Workforce(nodes: workers(all), workers: workerReports(all)) }
 
     private func workerReports(_ all: Everybody) -> [WorkerSummary] {
         var reports: [NodeName: WorkerSummary] = [:]
@@ -35,7 +34,7 @@ extension NodeService {
     }
 
     /// Each worker once, from the node that has heard of it last.
-    private func notes(_ all: Everybody) -> [(WorkerNote, at: NodeName)] {
+    func notes(_ all: Everybody) -> [(WorkerNote, at: NodeName)] {
         var notes: [NodeName: (WorkerNote, at: NodeName)] = [:]
         for (place, status) in all.answers.sorted(by: { $0.key < $1.key }) {
             for var note in status.workers {
@@ -75,6 +74,8 @@ extension WorkerSummary {
             name: note.name, state: note.isSilent ? .silent : note.isStopping ? .stopping : .alive, card: note.card,
             taskTypes: note.taskTypes, queues: note.queues, slots: Int(note.card.slots ?? note.limit), node: node,
             silence: note.silence, isShared: note.isShared)
+        hasMoreTypes = taskTypes.count == Limits.toldTypes
+        hasMoreQueues = queues.count == Limits.toldTypes
     }
 }
 

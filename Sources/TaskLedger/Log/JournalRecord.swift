@@ -32,8 +32,8 @@ public enum JournalRecord: Hashable, Sendable {
     case copyRecords(LedgerID, Purpose, [TaskRecord])
     /// Idempotency keys as they were when this was written.
     case copyKeys(LedgerID, Purpose, [KeyBinding])
-    /// Tasks up to `forgottenUpTo` may have been in the ledger, and been forgotten.
-    case copyEnds(LedgerID, Purpose, committed: UInt64, forgottenUpTo: TaskID?)
+    /// Tasks up to `forgottenUpTo` may have been in the ledger, and been forgotten; `counts` says how those had ended.
+    case copyEnds(LedgerID, Purpose, committed: UInt64, forgottenUpTo: TaskID?, counts: TaskCounts = TaskCounts())
     /// The node keeps nothing of the ledger any more.
     case dropped(LedgerID)
     /// The store begins: written before anybody hears of it, so that an empty journal is known to be a lost one.
@@ -43,7 +43,7 @@ public enum JournalRecord: Hashable, Sendable {
         switch self {
         case .opened: nil
         case .entries(let id, _, _, _), .seen(let id, _), .copyBegins(let id, _, _, _), .copyTail(let id, _, _),
-            .copyRecords(let id, _, _), .copyKeys(let id, _, _), .copyEnds(let id, _, _, _), .dropped(let id):
+            .copyRecords(let id, _, _), .copyKeys(let id, _, _), .copyEnds(let id, _, _, _, _), .dropped(let id):
             id
         }
     }
@@ -182,17 +182,17 @@ public struct StoredLedgers: Sendable {
         case .copyKeys(_, .snapshot, let keys):
             guard stored.snapshot != nil else { throw .noCopyBegun(id) }
             stored.snapshot?.bind(keys)
-        case .copyEnds(_, .incoming, let committed, let forgotten):
+        case .copyEnds(_, .incoming, let committed, let forgotten, let counts):
             guard var copy = stored.incoming else { throw .noCopyBegun(id) }
-            copy.forgot(upTo: forgotten)
+            copy.forgot(upTo: forgotten, counts: counts)
             copy.commit(upTo: committed)
             stored.held = copy
             // It was written whole since the mark, or the snapshot would not have begun.
             if isInSnapshot { stored.snapshot = copy }
             stored.incoming = nil
-        case .copyEnds(_, .snapshot, let committed, let forgotten):
+        case .copyEnds(_, .snapshot, let committed, let forgotten, let counts):
             guard stored.snapshot != nil else { throw .noCopyBegun(id) }
-            stored.snapshot?.forgot(upTo: forgotten)
+            stored.snapshot?.forgot(upTo: forgotten, counts: counts)
             stored.snapshot?.commit(upTo: committed)
         case .dropped:
             stored = Stored()

@@ -62,7 +62,7 @@ public struct LedgerCopy: Sendable {
     /// See `LedgerState`.
     mutating func settleLane(of id: TaskID) { state.settleLane(of: id) }
 
-    mutating func forgot(upTo id: TaskID?) { state.forgot(upTo: id) }
+    mutating func forgot(upTo id: TaskID?, counts: TaskCounts? = nil) { state.forgot(upTo: id, counts: counts) }
 
     /// Entries up to `last`, whose effects are in the records of the tasks.
     mutating func recall(_ entries: [LedgerEntry]) {

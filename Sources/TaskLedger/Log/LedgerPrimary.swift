@@ -282,7 +282,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return CopyRequest(
             ledger: id, term: term, number: followers[index].copyNumber, isFirst: begun == nil, isLast: walk.isDone,
             place: place, records: part.records, keys: part.keys, committed: committed,
-            forgottenUpTo: walk.isDone ? copy.state.forgottenUpTo : nil)
+            forgottenUpTo: walk.isDone ? copy.state.forgottenUpTo : nil,
+            forgottenCounts: walk.isDone ? copy.state.forgottenCounts : TaskCounts())
     }
 
     private func request(after place: Place, _ entries: [LedgerEntry], offerAfter: UInt64 = 0) -> AppendRequest {

@@ -22,6 +22,18 @@ public struct LedgerState: Sendable {
     public private(set) var depth: [String: [Int]] = [:]  // Bound: queues with tasks.
     /// About how many bytes the open tasks of each queue take.
     public private(set) var openCostOf: [String: Int] = [:]  // Bound: queues with open tasks.
+    /// Tasks that rest after a failed attempt, and how many of them each queue has.
+    private(set) var retrying = SortedChunks<TaskID>()  // Bound: open tasks.
+    private(set) var retryingOf: [String: Int] = [:]  // Bound: queues with open tasks.
+    /// How the tasks had ended that are forgotten. A copy that is made of tasks alone has to be told.
+    public private(set) var forgottenCounts = TaskCounts()
+
+    /// All tasks that the ledger ever had.
+    public var counts: TaskCounts {
+        depth.values.reduce(into: forgottenCounts) { sums, counts in
+            for (status, count) in counts.enumerated() { sums[UInt8(status)] &+= UInt64(max(0, count)) }
+        }
+    }
 
     public private(set) var keys = KeyBindings()
     /// About how many bytes all of it takes.
@@ -55,7 +67,13 @@ public struct LedgerState: Sendable {
     /// What a copy of this state that is made of its tasks alone has to be told.
     public var forgottenUpTo: TaskID? { [forgotten.keys.max(), horizon].compactMap(\.self).max() }
 
-    mutating func forgot(upTo id: TaskID?) { horizon = [id, horizon].compactMap(\.self).max() }
+    mutating func forgot(upTo id: TaskID?, counts: TaskCounts? = nil) {
+        horizon = [id, horizon].compactMap(\.self).max()
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.countsNotCopied) { return }
+        #endif
+        if let counts { forgottenCounts = counts }
+    }
 
     public init() {}
 
@@ -104,6 +122,7 @@ public struct LedgerState: Sendable {
             guard let record = tasks.remove(id, if: { $0.status.isFinal }) else { return }
             uncount(record)
             remember(record)
+            if !record.spec.isWorkflow { forgottenCounts[record.status.rawValue] &+= 1 }
         default:
             if let id = event.task { change(id, by: event) }
         }
@@ -206,6 +225,9 @@ public struct LedgerState: Sendable {
         Self.note(id, in: &detached, before.map { $0.fileBytes > 0 } ?? false, after.map { $0.fileBytes > 0 } ?? false)
         // A workflow is in no queue.
         guard !names.isWorkflow else { return }
+        if before?.isRetrying ?? false != after?.isRetrying ?? false {
+            noteRetrying(id, in: names.queue, after?.isRetrying ?? false)
+        }
         let bytes = (after?.waitingCost ?? 0) - (before?.waitingCost ?? 0)
         if bytes != 0 {
             let sum = openCostOf[names.queue, default: 0] + bytes
@@ -215,6 +237,12 @@ public struct LedgerState: Sendable {
         Self.count(
             &depth[names.queue, default: Array(repeating: 0, count: TaskStatus.allCases.count)], before?.status,
             after?.status)
+    }
+
+    private mutating func noteRetrying(_ id: TaskID, in queue: String, _ isRetrying: Bool) {
+        if isRetrying { retrying.insert(id) } else { retrying.remove(id) }
+        let count = retryingOf[queue, default: 0] + (isRetrying ? 1 : -1)
+        retryingOf[queue] = count == 0 ? nil : count
     }
 
     private mutating func add(_ weight: TaskWeight, _ sign: Int) {
@@ -296,6 +324,7 @@ private struct TaskWeight: Equatable {
     /// Of a result that is kept elsewhere; 0: of none.
     let fileBytes: Int
     let urgency: UrgentMark?
+    let isRetrying: Bool
 
     init(_ record: borrowing TaskRecord) {
         status = record.status
@@ -305,6 +334,7 @@ private struct TaskWeight: Equatable {
         isOrdered = record.spec.orderingKey != nil && status != .completed
         fileBytes = record.result?.detached.map { max(1, Int($0.byteCount)) } ?? 0
         urgency = UrgentMark(record)
+        isRetrying = record.isRetrying
     }
 }
 

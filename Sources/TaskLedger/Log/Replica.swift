@@ -114,11 +114,13 @@ public struct Replica: Sendable {
             return .copying
         }
         gathering.commit(upTo: request.committed)
-        gathering.forgot(upTo: request.forgottenUpTo)
+        gathering.forgot(upTo: request.forgottenUpTo, counts: request.forgottenCounts)
         superseded = copy
         copy = gathering
         records.append(
-            .copyEnds(copy.id, .incoming, committed: request.committed, forgottenUpTo: request.forgottenUpTo))
+            .copyEnds(
+                copy.id, .incoming, committed: request.committed, forgottenUpTo: request.forgottenUpTo,
+                counts: request.forgottenCounts))
         return .held(copy.last)
     }
 

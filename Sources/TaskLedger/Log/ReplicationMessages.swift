@@ -41,10 +41,13 @@ public struct CopyRequest: Hashable, Sendable {
     public var committed: UInt64
     /// Tasks up to this one may have been in the ledger, and been forgotten.
     public var forgottenUpTo: TaskID?
+    /// How the forgotten ones had ended.
+    public var forgottenCounts: TaskCounts
 
     public init(
         ledger: LedgerID, term: Term, number: UInt64, isFirst: Bool, isLast: Bool, place: Place, records: [TaskRecord],
-        keys: [KeyBinding] = [], committed: UInt64, forgottenUpTo: TaskID? = nil
+        keys: [KeyBinding] = [], committed: UInt64, forgottenUpTo: TaskID? = nil,
+        forgottenCounts: TaskCounts = TaskCounts()
     ) {
         self.ledger = ledger
         self.term = term
@@ -56,6 +59,7 @@ public struct CopyRequest: Hashable, Sendable {
         self.keys = keys
         self.committed = committed
         self.forgottenUpTo = forgottenUpTo
+        self.forgottenCounts = forgottenCounts
     }
 }
 

@@ -41,7 +41,9 @@ public struct SnapshotWriter: Sendable {
         if !part.keys.isEmpty { records.append(.copyKeys(id, .snapshot, part.keys)) }
         if walk.isDone {
             records.append(
-                .copyEnds(id, .snapshot, committed: copy.committed, forgottenUpTo: copy.state.forgottenUpTo))
+                .copyEnds(
+                    id, .snapshot, committed: copy.committed, forgottenUpTo: copy.state.forgottenUpTo,
+                    counts: copy.state.forgottenCounts))
             current = nil
         } else {
             current = (id, walk)

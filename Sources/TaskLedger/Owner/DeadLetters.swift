@@ -67,6 +67,8 @@ extension TaskOwner {
         public private(set) var done = 0
         public private(set) var left = 0
         public fileprivate(set) var isOver = false
+        /// Those that the last step has begun again.
+        public fileprivate(set) var begun: [TaskID] = []
         fileprivate var ledger: LedgerID?
         fileprivate var last: DeadLetter?
         /// The newest one that was there when the sweep came to the ledger: those that fail again are not run again.
@@ -86,6 +88,7 @@ extension TaskOwner {
         where fits: (TaskRecord) -> Bool
     ) {
         var rest = settings.tasksPerStep
+        sweep.begun = []
         for index in ledgers.indices where sweep.ledger.map({ $0 <= ledgers[index].primary.id }) ?? true {
             if sweep.ledger != ledgers[index].primary.id {
                 sweep.ledger = ledgers[index].primary.id
@@ -105,6 +108,7 @@ extension TaskOwner {
                 sweep.count(isDone: isPossible)
                 guard isPossible else { continue }
                 if isPurge { forgetLetter(record, in: index) } else { retry(record, in: index, at: now, timestamp) }
+                if !isPurge { sweep.begun.append(record.id) }
             }
             if sweep.done > before { whenTellable(.accepted(request: request()), in: index) }
             guard rest > 0 else { return }

@@ -41,7 +41,7 @@ extension TaskOwner {
         switch record.status {
         case .completed, .failed, .cancelled, .expired: return .ended
         case .processing: return record.lease?.isStarted == true ? .runs : .granted
-        case .scheduled: return record.failures > 0 && record.attempts > 0 ? .retryRest : .notDue
+        case .scheduled: return record.isRetrying ? .retryRest : .notDue
         case .blocked:
             guard record.isBehind, let index = index(of: record.id) else { return .dependencies }
             return .order(behind: ledgers[index].primary.state.countBefore(record))

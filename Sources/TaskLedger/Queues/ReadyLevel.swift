@@ -104,6 +104,8 @@ extension ReadyQueue {
         private var flows = Cells<Flow>()
         private var cells: [String: Int] = [:]  // Bound: keys of ready tasks.
         private(set) var rota = Rota()
+        /// How many tasks there are of each type.
+        private(set) var counts: [Kind: Int] = [:]  // Bound: types of ready tasks.
 
         init(queue: String, priority: Priority, cost: Int64) {
             self.queue = queue
@@ -135,6 +137,7 @@ extension ReadyQueue {
             let cell = cells[item.key] ?? flows.insert(Flow(key: item.key))
             cells[item.key] = cell
             flows.update(cell) { $0.insert(item, kind, isHeld: isHeld) }
+            count(1, of: kind)
             refresh(cell, [kind])
             return cell
         }
@@ -148,6 +151,7 @@ extension ReadyQueue {
             let head = flows.update(cell) { flow in flow.removeHead(of: kinds).map { ($0, flow.key) } } ?? nil
             guard let (head, key) = head else { return nil }
             rota.served(cell, cost: Rota.unit, among: kinds)
+            count(-1, of: head.kind)
             refresh(cell, [head.kind])
             return (item(head.ledger, head.entry, key), head.kind)
         }
@@ -156,9 +160,15 @@ extension ReadyQueue {
         mutating func remove(_ item: Item, _ kind: Kind, for takers: [Kind]?) -> Bool {
             guard let cell = cells[item.key] else { return false }
             let wasThere = flows.update(cell) { $0.remove(item, kind) } ?? false
+            if wasThere { count(-1, of: kind) }
             if wasThere, let takers { rota.served(cell, cost: Rota.unit, among: takers) }
             refresh(cell, [kind])
             return wasThere
+        }
+
+        private mutating func count(_ change: Int, of kind: Kind) {
+            let count = counts[kind, default: 0] + change
+            counts[kind] = count == 0 ? nil : count
         }
 
         private mutating func refresh(_ cell: Int, _ kinds: [Kind]) {
@@ -182,7 +192,10 @@ extension ReadyQueue {
         mutating func removeAll(of ledger: LedgerID, _ counts: inout [Kind: Int]) {
             for cell in cells.values.sorted() {
                 let gone = flows.update(cell) { $0.removeAll(of: ledger) } ?? []
-                for (kind, count) in gone.map({ ($0.kind, $0.count) }) { counts[kind, default: 0] += count }
+                for (kind, number) in gone {
+                    counts[kind, default: 0] += number
+                    count(-number, of: kind)
+                }
                 refresh(cell, gone.map(\.kind))
             }
         }
@@ -226,6 +239,8 @@ extension ReadyQueue {
         func queues(of kind: Kind) -> [String] {
             cells.filter { lanes[$0.value]?.rota.oldest(of: [kind]) != nil }.map(\.key)
         }
+
+        func counts(in queue: String) -> [Kind: Int] { cells[queue].flatMap { lanes[$0]?.counts } ?? [:] }
 
         func oldest(of queue: String) -> Instant? {
             cells[queue].flatMap { lanes[$0] }.flatMap { $0.rota.oldest(of: $0.rota.kinds)?.enqueuedAt }

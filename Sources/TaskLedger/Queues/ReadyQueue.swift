@@ -169,6 +169,12 @@ struct ReadyQueue: Sendable {
 
     // MARK: Queues
 
+    /// The tasks of a queue, ascending by type.
+    func counts(in queue: String) -> [(type: String, count: Int)] {
+        let counts = levels.reduce(into: [Kind: Int]()) { $0.merge($1.counts(in: queue), uniquingKeysWith: +) }
+        return counts.compactMap { kind, count in names[kind].map { ($0, count) } }.sorted { $0.type < $1.type }
+    }
+
     /// Those with tasks of a type that may start but for what blocks the queue.
     func queues(of type: String) -> Set<String> {
         guard let kind = types[type]?.kind else { return [] }

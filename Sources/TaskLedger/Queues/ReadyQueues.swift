@@ -55,6 +55,8 @@ struct ReadyQueues: Sendable {
     /// Queues in which tasks of a type wait, ascending.
     func queues(of type: String) -> [String] { all.queues(of: type).sorted() }
 
+    func counts(in queue: String) -> [(type: String, count: Int)] { all.counts(in: queue) }
+
     var count: Int { all.count }
     /// Those that cannot start here.
     var othersCount: Int { all.types.reduce(0) { $0 + (isStartable($1.key) ? 0 : $1.value.count) } }

@@ -14,6 +14,8 @@ struct LedgerPlan {
     private(set) var ledgers: [LedgerAssignment] = []
     private(set) var nextLedger: LedgerID
     private(set) var losses: [LedgerLoss] = []
+    /// The tasks of the ledgers that are deleted.
+    private(set) var retired = TaskCounts()
     /// A view has to be made even if it is no different: a primary waits for a learner that failed.
     private(set) var isForced = false
     /// Ledgers that each node is primary of in the next view.
@@ -258,7 +260,12 @@ struct LedgerPlan {
         }
         for ledger in drained where ledgers.count > 1 {
             // One that is taken over or lost in this view is not what its primary spoke of.
-            ledgers.removeAll { $0.id == ledger.id && $0.term == ledger.term }
+            guard let place = ledgers.firstIndex(where: { $0.id == ledger.id && $0.term == ledger.term }) else {
+                continue
+            }
+            ledgers.remove(at: place)
+            let word = observed.drainedLedgers.last { isCurrent($0.ledger, $0.view, $0.term, ledger) }
+            if let word { retired.add(word.counts) }
         }
     }
 }

@@ -36,8 +36,11 @@ public struct DrainedLedger: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
     public var term: Term
+    /// All tasks that it had.
+    public var counts: TaskCounts
 
-    public init(ledger: LedgerID, view: UInt64, term: Term) {
+    public init(ledger: LedgerID, view: UInt64, term: Term, counts: TaskCounts = TaskCounts()) {
+        self.counts = counts
         self.ledger = ledger
         self.view = view
         self.term = term

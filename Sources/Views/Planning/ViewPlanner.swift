@@ -42,6 +42,7 @@ public enum ViewPlanner {
         plan.decide()
         next.ledgers = plan.ledgers
         next.nextLedger = plan.nextLedger
+        next.retired.counts.add(plan.retired)
         next.losses = Array((view.losses + plan.losses).suffix(Limits.lostLedgers))
         let shards = ShardPlan(after: view, next, observed.shippedShards)
         next.shards = shards.shards

@@ -33,12 +33,13 @@ extension ByteWriter {
             ledgerID(ledger)
             uint8(purpose.rawValue)
             array(records) { $0.taskRecord($1) }
-        case .copyEnds(let ledger, let purpose, let committed, let forgotten):
+        case .copyEnds(let ledger, let purpose, let committed, let forgotten, let counts):
             uint8(6)
             ledgerID(ledger)
             uint8(purpose.rawValue)
             varint(committed)
             optional(forgotten) { $0.taskID($1) }
+            field(1, counts, unless: TaskCounts()) { $0.taskCounts($1) }
         case .dropped(let ledger):
             uint8(7)
             ledgerID(ledger)
@@ -69,7 +70,8 @@ extension ByteReader {
         case 6:
             .copyEnds(
                 try ledgerID(), try purpose(), committed: try varint(),
-                forgottenUpTo: try optional { reader throws(WireError) in try reader.taskID() })
+                forgottenUpTo: try optional { reader throws(WireError) in try reader.taskID() },
+                counts: try lastCounts())
         case 7: .dropped(try ledgerID())
         case 8: .opened
         case 9: .copyKeys(try ledgerID(), try purpose(), try keyBindings())

@@ -24,6 +24,7 @@ extension ByteWriter {
         array(value.keys) { $0.keyBinding($1) }
         varint(value.committed)
         optional(value.forgottenUpTo) { $0.taskID($1) }
+        field(1, value.forgottenCounts, unless: TaskCounts()) { $0.taskCounts($1) }
     }
 
     public mutating func replicaReply(_ value: ReplicaReply) {
@@ -103,7 +104,8 @@ extension ByteReader {
             records: try array(upTo: Limits.readablePartCount, "records") { (reader) throws(WireError) in
                 try reader.taskRecord()
             }, keys: try keyBindings(), committed: try varint(),
-            forgottenUpTo: try optional { reader throws(WireError) in try reader.taskID() })
+            forgottenUpTo: try optional { reader throws(WireError) in try reader.taskID() },
+            forgottenCounts: try lastCounts())
     }
 
     public mutating func replicaReply() throws(WireError) -> ReplicaReply {

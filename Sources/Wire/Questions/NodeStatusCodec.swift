@@ -84,6 +84,8 @@ extension ByteWriter {
         field(12, value.shares, unless: []) { $0.array($1) { $0.workerShare($1) } }
         field(13, value.newTypes, unless: []) { $0.array($1) { $0.string($1) } }
         field(14, value.vocabulary, unless: 0) { $0.varint($1) }
+        field(15, value.waiting) { $0.array($1) { $0.waitingTasks($1) } }
+        field(16, value.ledgers.compactMap(\.counts), unless: []) { $0.array($1) { $0.taskCounts($1) } }
     }
 }
 
@@ -139,6 +141,15 @@ extension ByteReader {
                     try reader.workerShare()
                 }
             case 14: status.vocabulary = try reader.varint()
+            case 15:
+                status.waiting = try reader.array(upTo: Limits.waitingRows, "waiting tasks") {
+                    reader throws(WireError) in try reader.waitingTasks()
+                }
+            case 16:
+                guard try reader.count(upTo: Limits.ledgers, "counts") == status.ledgers.count else {
+                    throw .invalid("counts")
+                }
+                for place in status.ledgers.indices { status.ledgers[place].counts = try reader.taskCounts() }
             case 13:
                 status.newTypes = try reader.array(upTo: Limits.servedTypes, "new types") { reader throws(WireError) in
                     try reader.string(upTo: Limits.nameBytes, "task type")

@@ -36,6 +36,24 @@ public struct ListRequest: Hashable, Sendable {
     public var since: Timestamp?
     /// How many tasks to look at; nil: all.
     public var budget: UInt32?
+    /// Only tasks that have this somewhere: see `TextSearch`.
+    public var text: String?
+    /// In their payloads, too.
+    public var readsPayloads = false
+    /// Only these, which are looked up; none: any.
+    public var ids: [TaskID] = []
+    /// Only tasks that wait for this reason.
+    public var waiting: WaitReason?
+    /// What nobody serves: that depends on more than an owner knows.
+    public var unserved: Set<TaskKind> = []  // Bound: `Limits.unservedKinds`.
+    /// Only the tasks of this workflow.
+    public var workflow: TaskID?
+    /// Only tasks whose last error is of this group.
+    public var group: ErrorGroupID?
+    /// Of workflows: only messages of topics, or none of these; nil: both.
+    public var isOfMessages: Bool?
+    /// Names a retry of dead letters, so that its outcome can be asked for.
+    public var retry: UInt64?
 
     public init(
         statuses: UInt8, queue: String?, taskType: String?, age: Duration? = nil, error: String? = nil,
@@ -169,6 +187,7 @@ extension ByteWriter {
             ledgerID(ledger.ledger)
             uint64(ledger.view)
             uint64(ledger.term.rawValue)
+            field(1, ledger.counts, unless: TaskCounts()) { $0.taskCounts($1) }
         case .change(let change):
             uint8(5)
             settingsChange(change)
@@ -250,7 +269,10 @@ extension ByteReader {
             .shardsShipped(
                 ShippedShards(
                     ledger: try ledgerID(), view: try uint64(), term: Term(try uint64()), moves: try shardMoves()))
-        case 4: .drained(DrainedLedger(ledger: try ledgerID(), view: try uint64(), term: Term(try uint64())))
+        case 4:
+            .drained(
+                DrainedLedger(
+                    ledger: try ledgerID(), view: try uint64(), term: Term(try uint64()), counts: try lastCounts()))
         case 5: .change(try settingsChange())
         default: throw .invalid("evidence")
         }

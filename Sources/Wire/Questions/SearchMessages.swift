@@ -7,8 +7,13 @@ public struct ListReply: LedgerAnswer, Hashable {
     /// The last task that was looked at, if the request's budget ended there: older ones may fit as well.
     public var stoppedAt: TaskID?
     public var covered: Set<LedgerID>?
+    /// Why each of them waits; none: a node of an earlier version.
+    public var reasons: [WaitReason?]
 
-    public init(tasks: [TaskRecord], stoppedAt: TaskID? = nil, covered: Set<LedgerID>? = nil) {
+    public init(
+        tasks: [TaskRecord], stoppedAt: TaskID? = nil, covered: Set<LedgerID>? = nil, reasons: [WaitReason?] = []
+    ) {
+        self.reasons = reasons
         self.tasks = tasks
         self.stoppedAt = stoppedAt
         self.covered = covered
@@ -18,7 +23,8 @@ public struct ListReply: LedgerAnswer, Hashable {
     public var fitting: ListReply {
         let part = tasks.part(within: .list, cost: \.cost)
         guard part.count < tasks.count else { return self }
-        return ListReply(tasks: Array(part), stoppedAt: part.last?.id, covered: covered)
+        return ListReply(
+            tasks: Array(part), stoppedAt: part.last?.id, covered: covered, reasons: Array(reasons.prefix(part.count)))
     }
 }
 
@@ -57,12 +63,33 @@ extension ByteWriter {
         if !value.labels.isEmpty { field(1, isEssential: true) { $0.labels(value.labels) } }
         if let since = value.since { field(2, isEssential: true) { $0.timestamp(since) } }
         field(3, value.budget) { $0.uint32($1) }
+        if let text = value.text {
+            field(4, isEssential: true) { writer in
+                writer.string(text)
+                writer.bool(value.readsPayloads)
+            }
+        }
+        if !value.ids.isEmpty { field(5, isEssential: true) { $0.array(value.ids) { $0.taskID($1) } } }
+        if let reason = value.waiting {
+            field(6, isEssential: true) { writer in
+                writer.uint8(reason.rawValue)
+                writer.array(value.unserved.sorted()) { writer, kind in
+                    writer.string(kind.queue)
+                    writer.string(kind.type)
+                }
+            }
+        }
+        if let workflow = value.workflow { field(7, isEssential: true) { $0.taskID(workflow) } }
+        if let group = value.group { field(8, isEssential: true) { $0.uint32(group.rawValue) } }
+        if let isOfMessages = value.isOfMessages { field(9, isEssential: true) { $0.bool(isOfMessages) } }
+        field(10, value.retry) { $0.uint64($1) }
     }
 
     public mutating func listReply(_ value: ListReply) {
         array(value.tasks) { $0.taskRecord($1) }
         field(1, value.stoppedAt) { $0.taskID($1) }
         covered(2, value.covered)
+        field(3, value.reasons, unless: []) { $0.array($1) { $0.optional($1) { $0.uint8($1.rawValue) } } }
     }
 
     public mutating func groupsReply(_ value: GroupsReply) {
@@ -107,6 +134,25 @@ extension ByteReader {
             case 1: request.labels = try reader.labels()
             case 2: request.since = try reader.timestamp()
             case 3: request.budget = try reader.uint32()
+            case 4:
+                request.text = try reader.string(upTo: Limits.searchedTextBytes, "text")
+                request.readsPayloads = try reader.bool()
+            case 5:
+                request.ids = try reader.array(upTo: Limits.listedIDs, "ids") { reader throws(WireError) in
+                    try reader.taskID()
+                }
+            case 6:
+                request.waiting = try reader.waitReason()
+                for _ in 0..<(try reader.count(upTo: Limits.unservedKinds, "unserved")) {
+                    request.unserved.insert(
+                        TaskKind(
+                            queue: try reader.string(upTo: Limits.nameBytes, "queue"),
+                            type: try reader.string(upTo: Limits.nameBytes, "task type")))
+                }
+            case 7: request.workflow = try reader.taskID()
+            case 8: request.group = ErrorGroupID(rawValue: try reader.uint32())
+            case 9: request.isOfMessages = try reader.bool()
+            case 10: request.retry = try reader.uint64()
             default: return false
             }
             return true
@@ -121,6 +167,10 @@ extension ByteReader {
             switch number {
             case 1: reply.stoppedAt = try reader.taskID()
             case 2: reply.covered = try reader.covered()
+            case 3:
+                reply.reasons = try reader.array(upTo: reply.tasks.count, "reasons") { reader throws(WireError) in
+                    try reader.optional { reader throws(WireError) in try reader.waitReason() }
+                }
             default: return false
             }
             return true
@@ -152,7 +202,7 @@ extension ByteReader {
         return DeadLetterGroups(groups, searched: searched)
     }
 
-    private mutating func groupNames() throws(WireError) -> Set<String> {
+    mutating func groupNames() throws(WireError) -> Set<String> {
         Set(
             try array(upTo: Limits.namesOfGroup, "names") { reader throws(WireError) in
                 try reader.string(upTo: Limits.nameBytes, "name")

@@ -41,6 +41,7 @@ extension ByteWriter {
         }
         array(value.exits) { $0.nodeID($1) }
         optional(value.tieMark) { $0.uint64($1) }
+        field(1, value.retired.counts, unless: TaskCounts()) { $0.taskCounts($1) }
         endFields()
     }
 
@@ -94,7 +95,7 @@ extension ByteReader {
 
     /// A view that keeps its invariants; any other is refused.
     public mutating func view() throws(WireError) -> View {
-        let view = View(
+        var view = View(
             number: try varint(), cluster: try clusterID(),
             members: try array(upTo: Limits.members, "members") { (reader) throws(WireError) in try reader.member() },
             voters: try array(upTo: Limits.voters, "voters") { (reader) throws(WireError) in try reader.storeHolder() },
@@ -111,7 +112,10 @@ extension ByteReader {
             },
             exits: try array(upTo: Limits.members, "exits") { (reader) throws(WireError) in try reader.memberID() },
             tieMark: try optional { (reader) throws(WireError) in try reader.uint64() })
-        try skipFields()
+        try fields { reader, number throws(WireError) in
+            if number == 1 { view.retired.counts = try reader.taskCounts() }
+            return number == 1
+        }
         do throws(ViewError) {
             try view.validate()
         } catch {

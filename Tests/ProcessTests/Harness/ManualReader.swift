@@ -97,12 +97,12 @@ struct ManualReader {
         }
     }
 
-    /// Runs it to its end, and for a minute at most.
+    /// Runs it to its end. The limit is for what hangs: on a busy machine a drill of 10 s takes more than a minute.
     private func bash(_ command: String) async throws -> (code: Int32, output: String) {
         let process = try start(command, log: "/output")
         func output() throws -> String { try String(contentsOfFile: supervisor.folder + "/output", encoding: .utf8) }
         do {
-            return (try await exitCode(of: process, within: .seconds(70)), try output())
+            return (try await exitCode(of: process, within: .seconds(280)), try output())
         } catch {
             throw HarnessError("\(command)\n\(error):\n\(try output())")
         }
@@ -114,7 +114,8 @@ struct ManualReader {
         try? FileManager.default.removeItem(atPath: log)
         let script = #"cd "$0"; curl() { command curl --fail-with-body "$@"; }; eval "$1"; eval "$2""#
         return try launchDetached(
-            timeout, ["--kill-after=5", "90", "bash", "-c", script, folder, exports, command], environment: environment,
+            timeout, ["--kill-after=5", "300", "bash", "-c", script, folder, exports, command],
+            environment: environment,
             log: log
         )
     }

@@ -56,8 +56,11 @@ struct Status: AsyncParsableCommand {
     private static func report(_ client: ClusterClient, local: ClusterState?) async throws -> StatusReport {
         // Dropped: the report lacks only the name of a queue.
         async let queues = try? client.first("/api/queues") { $0.status == 200 }.document(as: QueuesDocument.self)
+        // Dropped: an earlier version has no such route, and a token may not allow it.
+        async let troubles = try? client.first("/api/troubles") { _ in true }.document(as: TroublesDocument.self)
         let cluster = try await document(client)
-        return StatusReport(cluster: cluster, queues: await queues, local: local)
+        return StatusReport(
+            cluster: cluster, queues: await queues, troubles: await troubles?.troubles ?? [], local: local)
     }
 
     static func document(_ client: ClusterClient) async throws -> ClusterDocument? {

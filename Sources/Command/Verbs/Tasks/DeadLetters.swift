@@ -6,8 +6,10 @@ import Foundation
 struct DeadLetters: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "dlq",
-        abstract: "Dead letters: tasks that have failed for good. Lists them, runs them again, purges them.",
-        subcommands: [ListLetters.self, RetryLetters.self, PurgeLetters.self], defaultSubcommand: ListLetters.self)
+        abstract:
+            "Dead letters: tasks that have failed for good. Shows their errors, lists them, runs them again, purges them.",
+        subcommands: [GroupLetters.self, ListLetters.self, RetryLetters.self, PurgeLetters.self],
+        defaultSubcommand: GroupLetters.self)
 }
 
 /// Which dead letters are meant: all that is given has to fit.
@@ -24,12 +26,16 @@ struct DeadLetterFilter: ParsableArguments {
     @Option(help: "Only those whose error is of this type, or has this in its message.")
     var error: String?
 
-    var isEmpty: Bool { queue == nil && type == nil && age == nil && error == nil }
+    @Option(help: "Only those of this group of errors.")
+    var group: String?
+
+    var isEmpty: Bool { query.isEmpty }
 
     var query: [URLQueryItem] {
-        [("queue", queue), ("task_type", type), ("age", age.map { String($0) }), ("error", error)].compactMap {
-            name, value in value.map { URLQueryItem(name: name, value: $0) }
-        }
+        [("queue", queue), ("task_type", type), ("age", age.map { String($0) }), ("error", error), ("group", group)]
+            .compactMap {
+                name, value in value.map { URLQueryItem(name: name, value: $0) }
+            }
     }
 
     var body: [UInt8] {
@@ -38,6 +44,7 @@ struct DeadLetterFilter: ParsableArguments {
         if let type { fields["task_type"] = .string(type) }
         if let age { fields["age"] = .number(age) }
         if let error { fields["error"] = .string(error) }
+        if let group { fields["group"] = .string(group) }
         return JSONWriter.bytes(of: JSONValue.object(fields))
     }
 }
@@ -76,7 +83,7 @@ extension DeadLetters {
             ])
             table.rows = page.tasks.map { task in
                 let seconds = task.finishedAt.map { now.timeIntervalSince1970 - Double($0.milliseconds) / 1000 }
-                let error = task.error.map { "\($0.type): \($0.message)" } ?? ""
+                let error = task.error?.line ?? ""
                 return [
                     Table.Cell(task.id.description), Table.Cell(clipped(task.taskType, 20)),
                     Table.Cell(clipped(task.queue, 16)), Table.Cell(String(task.attempt)),
@@ -95,16 +102,42 @@ extension DeadLetters {
 
     struct RetryLetters: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "retry", abstract: "Runs dead letters again: one by its id, or all that fit.")
+            commandName: "retry", abstract: "Runs dead letters again: one by its id, a group, or all that fit.")
 
         @OptionGroup var sweep: Sweep
 
-        func run() async throws { try await sweep.run(verb: "retry") }
+        @Flag(help: "Waits until they have ended, and says how. Exit code 1 unless all have completed.")
+        var wait = false
+
+        func validate() throws {
+            guard wait, sweep.task != nil else { return }
+            throw ValidationError("--wait is for a group or a filter. `get ID --wait` waits for one task.")
+        }
+
+        func run() async throws {
+            let id = try await sweep.run(verb: "retry")
+            guard wait else { return }
+            guard let id else {
+                throw CommandFailure("this node is of a version that does not tell the outcome of a retry")
+            }
+            while true {
+                let (outcome, _) = try await sweep.client.client().ask(
+                    .get, "/api/dead-letters/retries/\(id)", as: RetryDocument.self)
+                // A node that is only slow may answer the next time. One that is gone is soon missed no more.
+                guard outcome.open == 0, outcome.unknown == 0 || outcome.missing.isEmpty else {
+                    try await Task.sleep(for: .milliseconds(200))
+                    continue
+                }
+                say(outcome.text)
+                if outcome.completed < outcome.count { throw ExitCode(1) }
+                return
+            }
+        }
     }
 
     struct PurgeLetters: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "purge", abstract: "Forgets dead letters: one by its id, or all that fit.")
+            commandName: "purge", abstract: "Forgets dead letters: one by its id, a group, or all that fit.")
 
         @OptionGroup var sweep: Sweep
 
@@ -112,7 +145,7 @@ extension DeadLetters {
     }
 
     struct Sweep: ParsableArguments {
-        @Argument(help: "The id of one dead letter.")
+        @Argument(help: "The id of one dead letter, or of a group.")
         var id: String?
 
         @OptionGroup var filter: DeadLetterFilter
@@ -125,19 +158,28 @@ extension DeadLetters {
         func validate() throws {
             let given = (id == nil ? 0 : 1) + (filter.isEmpty ? 0 : 1) + (all ? 1 : 0)
             guard given == 1 else {
-                throw ValidationError("Say which: an id, a filter (--queue, --type, --age, --error), or --all.")
+                throw ValidationError(
+                    "Say which: an id, a group, a filter (--queue, --type, --age, --error), or --all.")
             }
         }
 
-        func run(verb: String) async throws {
+        /// The argument, unless it names a group.
+        var task: String? { id?.count == 8 && id?.allSatisfy(\.isHexDigit) == true ? nil : id }
+
+        /// - Returns: what to ask for the outcome with.
+        @discardableResult
+        func run(verb: String) async throws -> String? {
             let client = try client.client()
-            if let id {
+            var filter = filter
+            if task == nil, let id { filter.group = id }
+            if let id = task {
                 let id = try taskID(id)
                 let path = "/api/dead-letters/\(id)/\(verb)"
                 let answer = try await ClusterClient.send(
                     .post, path, to: try await client.living(), limit: .seconds(10))
                 guard answer.status == 200 else { throw answer.problem }
-                return say(verb == "retry" ? "\(id) is pending again" : "\(id) is forgotten")
+                say(verb == "retry" ? "\(id) is pending again" : "\(id) is forgotten")
+                return nil
             }
             let (swept, _) = try await client.ask(
                 .post, "/api/dead-letters/\(verb)", body: filter.body, limit: .seconds(20),
@@ -150,6 +192,7 @@ extension DeadLetters {
                         + swept.missing.joined(separator: ", "))
                 throw ExitCode(1)
             }
+            return swept.id
         }
     }
 }

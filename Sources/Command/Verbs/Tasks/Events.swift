@@ -62,7 +62,7 @@ struct EventsText {
     }
 
     private func remark(_ event: EventsDocument.Event) -> String {
-        if let error = event.error { return "\(error.type): \(error.message)" }
+        if let error = event.error { return error.line }
         if let priority = event.priority { return "priority \(priority)" }
         if event.counts == true { return "counts towards poison" }
         return ""

@@ -36,7 +36,7 @@ struct List: AsyncParsableCommand {
         var table = Table(columns: [
             .init(title: "id"), .init(title: "status"), .init(title: "type"), .init(title: "queue", rank: 1),
             .init(title: "prio", isRightAligned: true, rank: 2), .init(title: "worker", rank: 3),
-            .init(title: "age", isRightAligned: true),
+            .init(title: "age", isRightAligned: true), .init(title: "why", rank: 1),
         ])
         let now = Date.now.timeIntervalSince1970
         table.rows = page.tasks.map { task in
@@ -45,9 +45,10 @@ struct List: AsyncParsableCommand {
                 Table.Cell(task.id.description), Table.Cell(task.status, TaskReport.colour(task.status)),
                 Table.Cell(clipped(task.taskType, 20)), Table.Cell(clipped(task.queue, 16)), Table.Cell(task.priority),
                 Table.Cell(clipped(task.worker ?? "", 16)), Table.Cell(age(seconds)),
+                Table.Cell(task.waiting.flatMap { WaitReason(name: $0)?.words } ?? clipped(task.error?.line ?? "", 24)),
             ]
         }
-        say(table.lines(width: Terminal.output.columns ?? 100, terminal: .output).joined(separator: "\n"))
+        say(table.lines(width: Terminal.output.columns ?? 140, terminal: .output).joined(separator: "\n"))
         if page.tasks.isEmpty { say("no task") }
         if page.nextCursor != nil { say("there are more: --limit") }
         if !page.missing.isEmpty {

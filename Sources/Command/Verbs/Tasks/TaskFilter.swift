@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ArgumentParser
 import Foundation
 
@@ -18,6 +19,14 @@ struct TaskFilter: ParsableArguments {
     @Option(help: "Only those with this in their metadata, KEY=VALUE. Can be given several times.")
     var metadata: [String] = []
 
+    @Option(help: "Only those with this in their type, queue, id, error, metadata, workflow or keys.")
+    var text: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Only those that wait for this reason: \(WaitReason.allCases.map(\.name).joined(separator: ", "))."))
+    var waiting: String?
+
     func validate() throws {
         if let wrong = metadata.first(where: { !$0.dropFirst().contains("=") }) {
             throw ValidationError("--metadata takes KEY=VALUE, such as customer=7, got \"\(wrong)\".")
@@ -26,7 +35,10 @@ struct TaskFilter: ParsableArguments {
 
     /// As `/api/tasks` takes it.
     var query: [URLQueryItem] {
-        let fields = [("status", status), ("queue", queue), ("task_type", type), ("schedule", schedule)]
+        let fields = [
+            ("status", status), ("queue", queue), ("task_type", type), ("schedule", schedule), ("text", text),
+            ("waiting", waiting),
+        ]
         return fields.compactMap { name, value in value.map { URLQueryItem(name: name, value: $0) } }
             + metadata.map { text in
                 let key = text.prefix { $0 != "=" }

@@ -74,6 +74,7 @@ final class AnswerChecker: @unchecked Sendable {
             pulses.problem(of: pulse, past: past, asked: asked, at: world.now).map {
                 Violation(.falsePulse, $0, at: world.now)
             }
+        case .status(let report): CountChecker.problem(of: report).map { Violation(.falsePulse, $0, at: world.now) }
         case .message(let topic, let publication, let node, let sent):
             submissions.topics.take(
                 publication, topic, by: node, sent: sent, at: world.now, excused: stage.lastExcuse

@@ -52,16 +52,19 @@ final class Contacts: @unchecked Sendable {
         count = nodes
     }
 
+    private func silence(_ a: Int, _ b: Int) -> Duration {
+        a == b || isOpen(a, b) ? .zero : world.now - last[min(a, b) * count + max(a, b)]
+    }
+
     /// Why a node must not start anything now; nil: it may, as far as can be seen.
     func problem(of node: Int) -> String? {
         guard isOn, node < count, let view = world.nodes[node].look({ $0.view }) ?? nil else { return nil }
-        let now = world.now
         var heard = 0
         var longest: [Duration] = []
         for voter in view.voters {
             guard let other = stage.index(voter.name), other < count else { continue }
-            let isThere = other == node || isOpen(node, other)
-            let silence = isThere ? .zero : now - last[min(node, other) * count + max(node, other)]
+            // Permits also go by way of a third node (`Detour`), whose ways to both must have been open.
+            let silence = (0..<count).map { max(self.silence(node, $0), self.silence($0, other)) }.min() ?? .zero
             if silence <= Self.fence * 1.02 + Self.slack { heard += 1 }
             longest.append(silence)
         }

@@ -26,6 +26,7 @@ final class Inspector: @unchecked Sendable {
     private var viewNumbers: [Int: UInt64] = [:]
     private(set) var lemmaChecks = 0
     private var verdicts = Verdicts()
+    private var counts = CountChecker()
     /// Tasks are compared with what was submitted when they are first seen.
     private var seenTasks: Set<TaskID> = []
 
@@ -90,6 +91,7 @@ final class Inspector: @unchecked Sendable {
         for served in served {
             let id = served.copy.id
             lastServed[id] = world.now
+            counts.note(served: served.copy)
             if servedSince[id].map({ $0.term < served.term }) ?? true { servedSince[id] = (served.term, world.now) }
             if let problem = take(served, at: node) { return Violation(problem.0, problem.1, at: world.now) }
             if let violation = meet(served.copy) { return violation }
@@ -142,6 +144,10 @@ final class Inspector: @unchecked Sendable {
     private func inspectCopies(_ core: NodeCore, at node: Int) -> Violation? {
         for copy in core.copies {
             if let violation = checkLemma(copy, at: node, core) { return violation }
+            // A ledger that was given up may have had other entries at the same place.
+            if stage.excused[copy.id] == nil, let problem = counts.problem(of: copy) {
+                return Violation(.falsePulse, "node \(node) \(problem)", at: world.now)
+            }
             guard copy.recent.count <= Limits.uncommittedEntries + Limits.recentEntries + 2 * Limits.batchTasks else {
                 return Violation(
                     .unbounded, "the copy of \(copy.id) at node \(node) keeps \(copy.recent.count) entries",

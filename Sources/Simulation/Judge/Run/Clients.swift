@@ -93,6 +93,7 @@ final class Clients: @unchecked Sendable {
         case past(TaskID, at: Instant, Result<EarlierLookup, Untold>, by: Int, asked: Instant)
         /// What those are told who watch. The past was asked for first.
         case pulse(ClusterPulse, past: ClusterHistory, asked: Instant)
+        case status(ClusterReport)
         /// What came of a message of this topic, which was sent at that time.
         case message(String, Publication, by: Int, sent: Instant)
 
@@ -306,8 +307,9 @@ final class Clients: @unchecked Sendable {
     private func askStatus(_ node: Int) {
         guard isReachable(node) else { return }
         call("a status", at: node) {
-            await $0.cluster().viewNumber
-        } _: { [self] _ in
+            await $0.cluster()
+        } _: { [self] cluster in
+            if let cluster { report(.status(cluster)) }
             watch(node)
         }
     }
@@ -323,6 +325,11 @@ final class Clients: @unchecked Sendable {
                 await $0.pulse()
             } _: { [self] pulse in
                 if let pulse { report(.pulse(pulse, past: past, asked: asked)) }
+                guard isReachable(node) else { return }
+                call("what is wrong", at: node) { service in
+                    (await service.errors(TaskQuery()), await service.troubles())
+                } _: { _ in
+                }
             }
         }
     }

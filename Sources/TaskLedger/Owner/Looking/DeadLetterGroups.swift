@@ -6,7 +6,7 @@ public struct DeadLetterGroup: Hashable, Sendable {
     public struct Likeness: Hashable, Comparable, Sendable {
         /// The type of their errors; nil: they are of many types.
         public var error: String?
-        /// The `ErrorPattern` of their messages; nil: these differ.
+        /// The pattern of their causes; nil: these differ.
         public var message: String?
 
         public init(error: String?, message: String?) {
@@ -45,16 +45,12 @@ public struct DeadLetterGroup: Hashable, Sendable {
 
     fileprivate mutating func add(_ other: DeadLetterGroup) {
         count += other.count
-        Self.add(other.queues, to: &queues)
-        Self.add(other.taskTypes, to: &taskTypes)
+        queues.takeSome(of: other.queues)
+        taskTypes.takeSome(of: other.taskTypes)
         oldest = min(oldest, other.oldest)
         guard (other.newest, other.sample) > (newest, sample) else { return }
         newest = other.newest
         sample = other.sample
-    }
-
-    private static func add(_ some: Set<String>, to names: inout Set<String>) {
-        for name in some.sorted() where names.count < Limits.namesOfGroup { names.insert(name) }
     }
 }
 
@@ -90,7 +86,7 @@ public struct DeadLetterGroups: Hashable, Sendable {
         add(
             DeadLetterGroup(
                 DeadLetterGroup.Likeness(
-                    error: failure?.type ?? "unknown", message: ErrorPattern(of: failure?.message ?? "").text),
+                    error: failure?.type ?? "unknown", message: failure.map { ErrorCause(of: $0).pattern } ?? ""),
                 count: 1, queues: [record.spec.queue], taskTypes: [record.spec.type], newest: at, oldest: at,
                 sample: record.id), keeping: Limits.letterGroups)
     }

@@ -55,6 +55,9 @@ public struct ErrorCause: Hashable, Sendable {
         cause = String(withoutType(line)).start(upTo: Limits.causeBytes)
     }
 
+    /// The `ErrorPattern` of the cause; without a cause, the place.
+    public var pattern: String { ErrorPattern(of: cause.isEmpty ? place?.lasting ?? "" : cause).text }
+
     /// The same for all failures that one mistake causes in tasks of this type.
     public func group(of taskType: String) -> ErrorGroupID {
         ErrorGroupID(of: [taskType, type, ErrorPattern(of: cause).text, place?.lasting ?? ""])

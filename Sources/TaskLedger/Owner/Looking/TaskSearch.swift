@@ -9,6 +9,8 @@ public struct TaskSearch: Sendable {
     private let since: Timestamp?
     /// How many more may be looked at.
     private var budget: Int
+    /// Payloads are read, so each `Limits.payloadBytesPerLook` of them count as one more task.
+    public var readsPayloads = false
     /// The last one that was looked at, or where to begin: what is older comes next.
     fileprivate private(set) var place: TaskID?
     /// Newest first.
@@ -34,15 +36,18 @@ public struct TaskSearch: Sendable {
     fileprivate mutating func isOver(before id: TaskID) -> Bool {
         if tasks.count >= limit { return true }
         if let since, id.createdAt < since { return true }
-        guard budget == 0 else { return false }
+        guard budget <= 0 else { return false }
         stoppedAt = place
         return true
     }
 
-    fileprivate mutating func look(at record: TaskRecord, told: (TaskRecord) -> TaskRecord?) {
-        budget -= 1
+    /// - Returns: as how many tasks it counts.
+    fileprivate mutating func look(at record: TaskRecord, told: (TaskRecord) -> TaskRecord?) -> Int {
+        let cost = 1 + (readsPayloads ? record.spec.payload.count / Limits.payloadBytesPerLook : 0)
+        budget -= cost
         place = record.id
         if let record = told(record) { tasks.append(record) }
+        return cost
     }
 }
 
@@ -67,12 +72,11 @@ extension TaskOwner {
                     return true
                 }
                 isOver = search.isOver(before: record.id)
-                if isOver || rest == 0 { return true }
-                rest -= 1
-                search.look(at: record, told: told)
+                if isOver || rest <= 0 { return true }
+                rest -= search.look(at: record, told: told)
                 return false
             }
-            if rest == 0, !isOver { return false }
+            if rest <= 0, !isOver { return false }
         }
         return true
     }
@@ -81,6 +85,8 @@ extension TaskOwner {
 extension Limits {
     /// Tasks that one step of a search looks at: clients may search all the time.
     static let searchedPerStep = 500
+    /// So a page reads 16 MB of each owner.
+    static let payloadBytesPerLook = 320
 }
 
 extension TaskID {

@@ -1,0 +1,62 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWire
+
+/// Which tasks fit what somebody looks for.
+extension OwnedQueue {
+    /// All filters of a request. It reads the owner, so it cannot serve a step that changes tasks.
+    func sieve(_ request: ListRequest) -> (TaskRecord, Timestamp) -> Bool {
+        let text = request.text.map(TextSearch.init)
+        // The steps of a workflow follow each other.
+        var named: (workflow: TaskID, fits: Bool)?
+        return { [self] record, now in
+            guard request.fits(record, at: now) else { return false }
+            if let wanted = request.waiting {
+                let kind = TaskKind(queue: record.spec.queue, type: record.spec.type)
+                guard let reason = owner.waitReason(of: record),
+                    wanted == (reason.presumesServer && request.unserved.contains(kind) ? .unserved : reason)
+                else { return false }
+            }
+            if let wanted = request.isOfMessages, isMessage(record) != wanted { return false }
+            guard let text, !text.isIn(record, andPayload: request.readsPayloads) else { return true }
+            guard let workflow = record.spec.workflow?.workflow else { return false }
+            if named?.workflow != workflow {
+                named = (workflow, text.isIn(owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
+            }
+            return named?.fits == true
+        }
+    }
+
+    /// Nothing marks the workflow of a message, but each of its tasks names topic and subscription. One that nobody wanted has none.
+    private func isMessage(_ root: TaskRecord) -> Bool {
+        guard case .root(let plan)? = root.spec.workflow?.role, !plan.stopsOnFailure, plan.callbacks.isEmpty,
+            let name = root.spec.labels[WorkflowDraft.nameLabel]
+        else { return false }
+        guard let labels = owner.anyMember(of: root.id)?.spec.labels else { return true }
+        return labels[TopicMessage.topicLabel] == name && labels[TopicMessage.subscriptionLabel] != nil
+    }
+}
+
+extension ListRequest {
+    /// The filters that the record alone decides.
+    func fits(_ record: TaskRecord, at now: Timestamp) -> Bool {
+        guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
+            queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,
+            schedule == nil || record.spec.firing?.schedule == schedule,
+            workflow == nil || record.spec.workflow?.workflow == workflow
+        else { return false }
+        if let age {
+            guard let end = record.finishedAt, now.milliseconds - end.milliseconds >= age.milliseconds else {
+                return false
+            }
+        }
+        guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
+        guard error != nil || group != nil else { return true }
+        guard let failure = record.failure else { return false }
+        if let group, ErrorCause(of: failure).group(of: record.spec.type) != group { return false }
+        guard let error else { return true }
+        return failure.type == error || failure.message.contains(error) || ErrorCause(of: failure).pattern == error
+            || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error
+    }
+}

@@ -1,0 +1,69 @@
+public import ApusPrimitives
+
+/// Counting tasks by why they wait. Ledgers and the ready queue keep counts, so no task is looked at.
+extension TaskOwner {
+    /// Nil: it does not wait.
+    public func waitReason(of record: TaskRecord) -> WaitReason? {
+        switch record.status {
+        case .processing, .completed, .failed, .cancelled, .expired: return nil
+        case .scheduled: return record.isRetrying ? .retrying : .delayed
+        case .blocked: return .others
+        case .pending: break
+        }
+        if limits.isPaused(record.spec.queue) { return .paused }
+        guard !isPaused, let index = index(of: record.id), ledgers[index].restsUntil == nil,
+            leases.revoked[record.id] == nil, !isAhead(record, in: index)
+        else { return .moving }
+        return readyReason(queue: record.spec.queue, type: record.spec.type)
+    }
+
+    /// A queue with a limit counts as at it. It has credits for moments only, and the numbers would flicker with them.
+    private func readyReason(queue: String, type: String) -> WaitReason {
+        if let gate = gates.byType[type], gate.isClosed { return gate.breakerState == nil ? .limit : .breaker }
+        return limits.rules[queue]?.isLimited == true ? .limit : .free
+    }
+
+    /// All tasks that wait, ascending by queue.
+    public func waiting() -> [WaitingTasks] {
+        var rows: [WaitingTasks] = []
+        for (queue, counts) in depth() where rows.count < Limits.waitingRows {
+            func add(_ reason: WaitReason, _ count: Int, of type: String? = nil) {
+                if count > 0 {
+                    rows.append(WaitingTasks(queue: queue, type: type, reason: reason, count: UInt64(count)))
+                }
+            }
+            let retrying = ledgers.reduce(0) { $0 + ($1.primary.state.retryingOf[queue] ?? 0) }
+            add(.delayed, counts[Int(TaskStatus.scheduled.rawValue)] - retrying)
+            add(.retrying, retrying)
+            add(.others, counts[Int(TaskStatus.blocked.rawValue)])
+            var pending = counts[Int(TaskStatus.pending.rawValue)]
+            guard !limits.isPaused(queue) else {
+                add(.paused, pending)
+                continue
+            }
+            // The ready queue also holds tasks of ledgers that rest, which `readyOf` leaves out.
+            var rest = isPaused ? 0 : min(pending, readyOf[queue] ?? 0)
+            for (type, count) in rest > 0 ? ready.counts(in: queue) : [] {
+                let part = min(count, rest)
+                add(readyReason(queue: queue, type: type), part, of: type)
+                rest -= part
+                pending -= part
+            }
+            add(.moving, pending)
+        }
+        return Array(rows.prefix(Limits.waitingRows))
+    }
+
+    /// A step of a workflow, if it still has one.
+    public func anyMember(of workflow: TaskID) -> TaskRecord? {
+        guard let index = index(of: workflow),
+            let member = ledgers[index].workflows[workflow]?.members.first(where: { $0 != workflow })
+        else { return nil }
+        return task(member)
+    }
+}
+
+extension TaskRecord {
+    /// Rests after a failed attempt.
+    var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 }
+}

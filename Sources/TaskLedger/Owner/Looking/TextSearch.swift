@@ -1,0 +1,81 @@
+public import ApusPrimitives
+
+/// A text that somebody looks for in tasks. Letters of either case count as equal.
+public struct TextSearch: Sendable {
+    private let needle: [UInt8]
+    private let isASCII: Bool
+    private let mayBeID: Bool
+
+    public init(_ text: String) {
+        needle = Array(text.lowercased().utf8)
+        isASCII = needle.allSatisfy { $0 < 0x80 }
+        mayBeID = needle.count >= Self.idBeginning && text.allSatisfy { $0.isHexDigit || $0 == "-" }
+    }
+
+    /// In its type, queue, id, workflow's id, keys, metadata, submitter or error.
+    public func isIn(_ record: TaskRecord, andPayload: Bool = false) -> Bool {
+        let spec = record.spec
+        if isIn(spec.type) || isIn(spec.queue) || isIn(record.id) { return true }
+        for label in spec.metadata where isIn(label) { return true }
+        if let part = spec.workflow, isIn(part.ref) || isIn(part.workflow) { return true }
+        if isIn(spec.idempotency?.key) || isIn(spec.orderingKey) || isIn(spec.fairnessKey) || isIn(spec.submittedBy) {
+            return true
+        }
+        if let failure = record.failure, isIn(failure.type) || isIn(failure.message) { return true }
+        return andPayload && spec.payload.withUnsafeBufferPointer(isIn)
+    }
+
+    public func isIn(_ text: String?) -> Bool {
+        guard var text, !text.isEmpty else { return false }
+        return text.withUTF8(isIn)
+    }
+
+    /// Also as lists show it: `customer=7`.
+    private func isIn(_ label: TaskSpec.Label) -> Bool {
+        needle.contains(UInt8(ascii: "=")) ? isIn(label.key + "=" + label.value) : isIn(label.value) || isIn(label.key)
+    }
+
+    /// A short number is somewhere in hundreds of a million ids, and would hide the order that it is meant for.
+    private func isIn(_ id: TaskID) -> Bool {
+        guard mayBeID else { return false }
+        if needle.count >= Self.idPart { return isIn(id.description) }
+        return needle.indices.allSatisfy { index in
+            let digit = UInt8(id.high >> UInt64(60 - 4 * index) & 0xF)
+            return needle[index] == digit + (digit < 10 ? 0x30 : 0x57)
+        }
+    }
+
+    private func isIn(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
+        guard !isASCII else { return contains(bytes) }
+        guard bytes.contains(where: { $0 >= 0x80 }) else { return false }
+        var lowered = String(decoding: bytes, as: UTF8.self).lowercased()
+        return lowered.withUTF8(contains)
+    }
+
+    private func contains(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
+        var start = 0
+        while start + needle.count <= bytes.count {
+            var length = 0
+            while length < needle.count {
+                let byte = bytes[start + length]
+                guard needle[length] == (byte &- 0x41 < 26 ? byte | 0x20 : byte) else { break }
+                length += 1
+            }
+            if length == needle.count { return true }
+            start += 1
+        }
+        return false
+    }
+
+    /// Characters from which on a text is looked for at the beginning of ids, and anywhere in them.
+    private static let idBeginning = 4
+    private static let idPart = 8
+}
+
+extension Limits {
+    public static let searchedTextBytes = 256
+    /// Tasks that one list is asked for by their ids.
+    public static let listedIDs = 100
+    /// What a list by `WaitReason` tells owners that nobody serves.
+    public static let unservedKinds = 10_000
+}
