@@ -210,7 +210,7 @@ let package = Package(
             ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes, "ApusMutator"]),
         tests("MembershipTests", ["ApusPrimitives", "ApusMembership"]),
         tests("ViewsTests", ["ApusPrimitives", "ApusViews"]),
-        tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", collections]),
+        tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", "ApusMutator", collections]),
         tests("WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
         tests("SchedulesTests", ["ApusPrimitives", "ApusSchedules", "ApusMutator"]),
         tests(

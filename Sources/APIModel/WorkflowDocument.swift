@@ -37,7 +37,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
     }
 
     /// Of the steps.
-    public struct Progress: Hashable, Sendable, Decodable {
+    public struct Progress: Hashable, Sendable, Codable {
         public var total: Int
         public var completed: Int
         /// Failed or expired.
@@ -103,12 +103,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         edges = tasks.filter { $0.role == "step" }.flatMap { task in
             task.dependsOn.map { Edge(from: $0, to: task.ref) }
         }
-        let steps = tasks.filter { $0.role == "step" }
-        func count(_ statuses: String...) -> Int { steps.count { statuses.contains($0.status) } }
-        progress = Progress(
-            total: steps.count, completed: count("completed"), failed: count("failed", "expired"),
-            cancelled: count("cancelled"), running: count("processing"),
-            waiting: count("blocked", "scheduled", "pending"))
+        progress = Progress(of: tasks.filter { $0.role == "step" })
         let roles = Set(tasks.map(\.role))
         status =
             root.status.isFinal
@@ -296,9 +291,13 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
         public var node: String?
         public var createdAt: Timestamp
         public var finishedAt: Timestamp?
+        /// Nil: its owner does not tell.
+        public var steps: WorkflowDocument.Progress?
+        public var heldBy: WorkflowHoldDocument?
 
         enum CodingKeys: String, CodingKey {
-            case id, name, status, node
+            case id, name, status, node, steps
+            case heldBy = "held_by"
             case createdAt = "created_at"
             case finishedAt = "finished_at"
         }
@@ -314,12 +313,14 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
         case next = "next_cursor"
     }
 
-    public init(_ page: TaskPage) {
+    public init(_ page: TaskPage, standings: [TaskID: WorkflowStanding]) {
         workflows = page.tasks.map { root in
             Item(
                 id: root.id, name: root.spec.metadata.first { $0.key == WorkflowDraft.nameLabel }?.value,
                 status: root.status.isFinal ? root.status.name : root.isCancelRequested ? "failing" : "running",
-                node: root.owner?.rawValue, createdAt: root.createdAt, finishedAt: root.finishedAt)
+                node: root.owner?.rawValue, createdAt: root.createdAt, finishedAt: root.finishedAt,
+                steps: standings[root.id].map { WorkflowDocument.Progress($0.steps) },
+                heldBy: standings[root.id]?.holds.first.map(WorkflowHoldDocument.init))
         }
         next = page.next
         missing = page.missing.map(\.rawValue)
@@ -345,6 +346,8 @@ extension WorkflowListDocument.Item: JSONWritable {
             object.put(.node, node)
             object.put(.createdAt, createdAt)
             object.put(.finishedAt, finishedAt)
+            object.put(.steps, steps)
+            object.put(.heldBy, heldBy)
         }
     }
 }

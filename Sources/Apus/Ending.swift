@@ -12,8 +12,8 @@ enum Ending: Sendable {
     private static let resultBytes = (16 << 20) - 1024
     /// Of the name of an error.
     private static let typeBytes = 60
-    /// Nodes keep the last 4096 bytes of a message.
-    private static let messageCharacters = 5000
+    /// Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
+    private static let messageBytes = 4000
     /// Seconds that a node lets a failed task rest at most.
     private static let longestRest = 86_400.0
 
@@ -62,12 +62,21 @@ enum Ending: Sendable {
         case .failed(let type, let message, let isRetryable, let rest):
             let type = String(decoding: type.utf8.prefix(Self.typeBytes), as: UTF8.self)
             let error = Failure(
-                type: type, message: String(message.suffix(Self.messageCharacters)), retryable: isRetryable,
+                type: type, message: Self.shortened(message), retryable: isRetryable,
                 rest: rest.map { min(max($0.seconds, 0), Self.longestRest) })
             // Dropped: strings and numbers can always be written.
             let text = (try? JSONEncoder().encode(error)) ?? Data("{}".utf8)
             return start + Data("\"error\":".utf8) + text + Data("}".utf8)
         }
+    }
+
+    /// A long message loses its middle. No character is cut in two.
+    private static func shortened(_ message: String) -> String {
+        guard message.utf8.count > messageBytes else { return message }
+        var start = message.utf8.prefix(messageBytes / 2)
+        while String(start) == nil { start = start.dropLast() }
+        let end = message.utf8.suffix(messageBytes / 2).drop(while: UTF8.isContinuation)
+        return String(decoding: start, as: UTF8.self) + " ...\n... " + String(decoding: end, as: UTF8.self)
     }
 
     private struct Failure: Encodable {

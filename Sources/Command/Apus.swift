@@ -82,6 +82,6 @@ let calledAs = ProcessInfo.processInfo.environment["APUS_CALLED_AS"] ?? "apus"
 
 /// What went wrong, for the user who started this.
 func complain(_ message: String) {
-    StandardError.write("apus: " + message + "\n")
+    StandardError.write("apus: " + asCalled(message) + "\n")
     StandardError.shared.finish()
 }

@@ -83,6 +83,8 @@ public protocol ClusterService: Sendable {
     func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension
     /// A workflow with the state of all its tasks.
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot
+    /// How far these workflows are. Those whose owners do not tell are left out.
+    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding]
 
     /// Gives tasks to a worker: a program outside of the cluster that runs them.
     func lease(_ request: LeaseRequest) async -> LeaseAnswer
@@ -379,6 +381,10 @@ public struct TaskQuery: Sendable, Hashable {
     public var since: Timestamp?
     /// How many tasks each owner looks at; nil: all.
     public var budget: Int?
+    /// Only those that have this in one of their texts.
+    public var text: String?
+    /// Of workflows: only messages of topics, or none of them; nil: both.
+    public var isOfMessages: Bool?
 
     public init(
         statuses: Set<TaskStatus> = [], queue: String? = nil, taskType: String? = nil, age: Duration? = nil,

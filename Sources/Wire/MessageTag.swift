@@ -27,6 +27,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case parents = 24
     case workflow = 25
     case extend = 26
+    case standings = 77
     case claim = 30
     case schedules = 31
     case keep = 48

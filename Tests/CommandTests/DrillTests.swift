@@ -116,7 +116,24 @@ struct DrillTests {
         let report = DrillReport(record)
         #expect(report.recoveries == [.milliseconds(130)])
         #expect((report.kills, report.pauses) == (2, 1))
-        #expect(report.lines(terminal: .plain).last?.hasSuffix("median 0.13 s, worst 0.13 s (1 of 2 kills)") == true)
+        #expect(report.lines(terminal: .plain)[1].hasSuffix("after 0.13 s, at worst 0.13 s (1 of 2 kills)"))
+    }
+
+    /// One urgent task was done before the kill (2), and says nothing of the takeover.
+    @Test func theVerdictComesFirstAndTheBacklogApartFromTheTakeover() throws {
+        var record = record(
+            [try task(0, started: 16_000), try task(1, started: 140), try task(2, started: -5)], accepted: 3)
+        record.faults = [
+            .init(
+                node: "node-2", at: Self.kill, until: time(1000), isKill: true, burst: [id(0)],
+                probes: [id(2), id(1)], takeover: time(120))
+        ]
+        #expect(
+            DrillReport(record).lines(terminal: .plain).prefix(4) == [
+                "passed: 3 of 3 completed, none lost, none with two outcomes",
+                "work of a killed node went on after 0.14 s, at worst 0.14 s (1 of 1 kills)",
+                "its oldest task began after 16.00 s, at worst 16.00 s: what has waited longer comes first", "",
+            ])
     }
 
     @Test func theReportFits() throws {
@@ -126,8 +143,10 @@ struct DrillTests {
         record.unreached = 40
         record.ended = ["node-2"]
         let lines = DrillReport(record).lines(terminal: .plain)
-        #expect(lines[2] == "accepted           12345   and 12 refused, 40 found nobody there, 3 without an answer")
-        #expect(lines[4].hasPrefix("lost               12343   0190"))
+        #expect(
+            lines[0] == "failed: 1 of 12345 completed, 12343 lost, none with two outcomes; a node has ended by itself")
+        #expect(lines[5] == "accepted           12345   and 12 refused, 40 found nobody there, 3 without an answer")
+        #expect(lines[7].hasPrefix("lost               12343   0190"))
         #expect(lines.contains("ended by themselves, see their logs: node-2"))
         for line in lines where !line.hasPrefix("lost") { #expect(line.count <= 100, "\(line)") }
     }

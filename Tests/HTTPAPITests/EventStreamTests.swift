@@ -21,10 +21,13 @@ import Testing
         let left: UInt64?
         let skipped: [String: Int]?
         let members: [Member]?
+        let can: [String]?
 
         struct Member: Decodable { let http: String? }
 
-        private enum CodingKeys: CodingKey { case id, type, node, resumed, name, state, was, left, skipped, members }
+        private enum CodingKeys: CodingKey {
+            case id, type, node, resumed, name, state, was, left, skipped, members, can
+        }
 
         init(from decoder: any Decoder) throws {
             let fields = try decoder.container(keyedBy: CodingKeys.self)
@@ -37,6 +40,7 @@ import Testing
             was = try fields.decodeIfPresent(String.self, forKey: .was)
             left = try fields.decodeIfPresent(UInt64.self, forKey: .left)
             skipped = try fields.decodeIfPresent([String: Int].self, forKey: .skipped)
+            can = try fields.decodeIfPresent([String].self, forKey: .can)
             members = type == "hello" ? try fields.decodeIfPresent([Member].self, forKey: .members) : nil
         }
     }
@@ -60,6 +64,7 @@ import Testing
             try await server.connected { client in
                 let hello = try await Self.listen(client)
                 #expect(hello.resumed == false)
+                #expect(hello.can == ["max_age", "search", "waiting", "errors", "workflows", "past", "troubles"])
                 #expect(hello.members?.map(\.http) == ["http://127.0.0.1:8001", "http://127.0.0.1:8002"])
                 #expect(try await Self.next("cluster", of: client).node == "node-1")
                 server.service.update { $0.pulse.members[1].state = .dead }

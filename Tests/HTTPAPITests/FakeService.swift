@@ -21,6 +21,7 @@ final class FakeService: ClusterService {
         var recall = CancelAllOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
         var drafts: [WorkflowDraft] = []
         var workflow: Result<WorkflowSnapshot, Untold> = .failure(.unknown)
+        var standings: [TaskID: WorkflowStanding] = [:]
         var workflowSubmission: WorkflowSubmission?
         var workflowExtension: WorkflowExtension?
         var sweep = DeadLetterChangeOutcome(done: 3, left: 1, missing: [])
@@ -187,6 +188,7 @@ final class FakeService: ClusterService {
     }
 
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot { try update { $0.workflow }.get() }
+    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding] { update { $0.standings } }
 
     func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup {
         if let detached = update({ $0.tasks[id]?.detached }), await !hasRoom(Int(detached.byteCount)) {

@@ -49,6 +49,7 @@ import Testing
             fuzz(.append), fuzz(.copy), fuzz(.offer), fuzz(.positions), fuzz(.ship), fuzz(.lookup), fuzz(.list),
             fuzz(.groups), fuzz(.inspect), fuzz(.cancel), fuzz(.recall), fuzz(.wish), fuzz(.sweep), fuzz(.forward),
             fuzz(.keyed), fuzz(.extend), fuzz(.workflow), fuzz(.parents), fuzz(.parentsEnded), fuzz(.grant),
+            fuzz(.standings),
             fuzz(.holds), fuzz(.claim), fuzz(.steal), fuzz(.began), fuzz(.report), fuzz(.settled), fuzz(.noted),
             fuzz(.serves), fuzz(.stop), fuzz(.suspects), fuzz(.visit), fuzz(.finish), fuzz(.note), fuzz(.expect),
             fuzz(.ready), fuzz(.types), fuzz(.keep), fuzz(.read), fuzz(.scrub), fuzz(.needed), fuzz(.doubt),

@@ -118,7 +118,8 @@ extension ProcessTests {
                     switch task.kind {
                     case .longRest: throw RetryAfter(.seconds(200_000), "in three days")
                     case .negativeRest: throw RetryAfter(.seconds(-1), "before now")
-                    case .longText: throw RetryAfter(.zero, String(repeating: "x", count: 17 << 20) + "the end")
+                    case .longText:
+                        throw RetryAfter(.zero, "the cause " + String(repeating: "é", count: 9 << 20) + "the end")
                     case .notANumber: return Odd.Output(prices: [1, .nan])
                     }
                 }
@@ -145,6 +146,7 @@ extension ProcessTests {
                     }
                     #expect(state?.attempt == attempts && state?.error?.type == type, "\(kind)")
                     #expect(state?.error?.message.hasSuffix(text) == true, "\(kind)")
+                    if kind == .longText { #expect(state?.error?.message.hasPrefix("the cause é") == true) }
                 }
                 running.cancel()
                 try await running.value

@@ -65,7 +65,7 @@ FILES = {
             assert ended(tasks.a_function_whose_name_is_longer_than_a_type_of_tasks_may_be_here.enqueue()).return_value == "long"
             failed = ended(tasks.find.enqueue(7))
             assert (failed.status, failed.errors[0].exception_class, failed.attempts) == (TaskResultStatus.FAILED, LookupError, 2)
-            assert "raise LookupError(number)" in failed.errors[0].traceback
+            assert "raise LookupError(number)" in failed.errors[0].traceback and failed.errors[0].traceback.startswith("Traceback (")
             later = tasks.add.using(run_after=datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(hours=1)).enqueue(1)
             assert tasks.add.get_result(later.id).status == TaskResultStatus.READY
             assert tasks.add.get_result(later.id).kwargs == {}

@@ -120,8 +120,8 @@ _RESULT_BYTES = (16 << 20) - 1024
 _CHECKPOINT_BYTES = 4 << 10
 #: Of the name of a worker, and of the type of a failure.
 _NAME_BYTES = 63
-#: Nodes keep the last 4096 bytes of a message.
-_MESSAGE_CHARACTERS = 5000
+#: Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
+_MESSAGE_BYTES = 4095
 _LONGEST_REST = 86_400
 _JSON_DEPTH = 128
 #: One request brings less than a node reads, so that one large result does not hold up the others.
@@ -538,12 +538,21 @@ def _text(value: typing.Any) -> str:
         return f"{type(value).__name__}, whose text raises {type(error).__name__}"
 
 
+def _shortened(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
+    """A text of more than `limit` bytes loses its middle. Twice as much is kept of its end, where a trace says most."""
+    data = text.encode()
+    if len(data) <= limit:
+        return text
+    third = (limit - len(gap)) // 3
+    return data[:third].decode(errors="ignore") + gap + data[-2 * third:].decode(errors="ignore")
+
+
 def _failure(
     type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None,
 ) -> dict[str, typing.Any]:
     """A failure in a form that each node takes. How a failure is told never decides what becomes of its task."""
     failure = {
-        "type": _text(type or "failure").encode()[:_NAME_BYTES].decode(errors="ignore"), "message": _text(message)[-_MESSAGE_CHARACTERS:],
+        "type": _text(type or "failure").encode()[:_NAME_BYTES].decode(errors="ignore"), "message": _shortened(_text(message), _MESSAGE_BYTES),
         "retryable": bool(retryable),
     }
     if retry_after is not None:
@@ -2109,8 +2118,8 @@ class _Outcome:
         return _Outcome(lease, b'"result":' + text)
 
     @staticmethod
-    def raised(lease: str, error: BaseException, final: tuple[type[BaseException], ...] = ()) -> _Outcome:
-        """`final`: what no retry can help, as the definition of the function says."""
+    def raised(lease: str, error: BaseException, final: tuple[type[BaseException], ...] = (), app: str = "") -> _Outcome:
+        """`final`: what no retry can help, as the definition of the function says. `app`: the version of the code."""
         if isinstance(error, Stopped):
             return _Outcome.released(lease)
         name = type(error).__name__
@@ -2120,11 +2129,12 @@ class _Outcome:
                 setattr(error, "_apus_is_told", True)  # noqa: B010
             log.warning("an attempt of task %s has failed", lease.partition(".")[0], exc_info=error.with_traceback(_own(error.__traceback__)))
         try:
-            if isinstance(error, Failure):
+            if isinstance(error, _Renamed):
+                failure = _failure(error.type, _report(error.__cause__ or error, app))
+            elif isinstance(error, Failure):
                 failure = _failure(error.type, error, error.retryable, error.retry_after)
             else:
-                text = "".join(traceback.format_exception(type(error), error, _own(error.__traceback__)))
-                failure = _failure(name, text, not isinstance(error, final))
+                failure = _failure(name, _report(error, app), not isinstance(error, final))
         except Exception as another:  # noqa: BLE001  An exception of a user may have faults of its own.
             failure = _failure(name, f"{name}, which cannot be shown: {_text(another)}")
         return _Outcome.failed(lease, failure)
@@ -2145,6 +2155,86 @@ def _own(trace: types.TracebackType | None) -> types.TracebackType | None:
 
 
 _CALLERS = [caller.__code__ for caller in (Definition.run, Definition._run_async, Definition._await)]
+
+
+class _Renamed(Failure):
+    """Tells the exception that it was raised from, under another type."""
+
+
+def _report(error: BaseException, app: str) -> str:
+    """An exception as nodes read it: its text, its place, an empty line, its trace.
+
+        card expired [KeyError: 'valid_until']
+          at shop/pay.py:88 in charge, shop 42
+
+    The first two lines have less than the 1024 bytes that the events of a task keep.
+    """
+    head, origin = _line(error, 300), _origin(error)
+    if origin is not error:
+        head = f"{head} [{_line(f'{type(origin).__name__}: {_text(origin)}', 200).removesuffix(':')}]".lstrip()
+    # A group is raised where its members are awaited, which says little.
+    if place := (_members(error) and _place(origin)) or _place(error):
+        head += f"\n  at {place}" + (f", {_line(app, 128)}" if app.strip() else "")
+    return f"{head}\n\n{_shortened(_trace(error), _MESSAGE_BYTES - len(head.encode()) - 2)}"
+
+
+def _line(value: typing.Any, limit: int) -> str:
+    """One line of at most `limit` bytes."""
+    data = " ".join(_text(value)[:4 * limit].split()).encode()
+    return data.decode() if len(data) <= limit else data[:limit - 4].decode(errors="ignore") + " ..."
+
+
+def _members(error: BaseException) -> tuple[BaseException, ...]:
+    """Of a group of exceptions. Python 3.10 has its class only from other packages."""
+    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
+
+
+def _origin(error: BaseException) -> BaseException:
+    """The first exception of a chain. In a group the chain goes on with its first member."""
+    seen = {id(error)}
+    while True:
+        context = None if error.__suppress_context__ else error.__context__
+        earlier = next((one for one in (*_members(error)[:1], error.__cause__, context) if one is not None), None)
+        if earlier is None or id(earlier) in seen:
+            return error
+        error = earlier
+        seen.add(id(error))
+
+
+def _is_library(file: str) -> bool:
+    own = _own.__code__.co_filename
+    return file == own or file.startswith(own.removesuffix("__init__.py").removesuffix(".py").rstrip(os.sep) + os.sep)
+
+
+def _place(error: BaseException) -> str:
+    """The last frame of the user's own code. If all of it is installed, that is the package of the first frame."""
+    frames = [(frame, line) for frame, line in traceback.walk_tb(_own(error.__traceback__)) if not _is_library(frame.f_code.co_filename)]
+    if not frames:
+        return ""
+
+    def package(frame: types.FrameType) -> str:
+        return str(frame.f_globals.get("__package__") or "").partition(".")[0]
+
+    def is_installed(file: str) -> bool:
+        return file.startswith(("<", os.path.dirname(contextlib.__file__) + os.sep)) or f"-packages{os.sep}" in file
+
+    own = [one for one in frames if not is_installed(one[0].f_code.co_filename)]
+    frame, line = (own or [one for one in frames if package(one[0]) == package(frames[0][0])])[-1]
+    # Above a package, folders differ between machines and deploys.
+    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1:])
+    return f"{_line(file, 128)}:{line or 0} in {_line(frame.f_code.co_name, 128)}"
+
+
+def _trace(error: BaseException) -> str:
+    """As Python prints it, but without the frames of this library."""
+    whole = traceback.TracebackException(type(error), error, _own(error.__traceback__), compact=True)
+    rest = [whole]
+    while rest:
+        one = rest.pop()
+        one.stack[:] = [frame for frame in one.stack if not _is_library(frame.filename)]
+        rest += [other for other in (one.__cause__, one.__context__, *(getattr(one, "exceptions", None) or ())) if other is not None]
+    # A long text of an exception would leave no room for the frames before it.
+    return "".join(_shortened(_text(part), _MESSAGE_BYTES // 3) for part in whole.format())
 
 
 class Worker(Registry, _Owned):
@@ -2426,11 +2516,11 @@ class Worker(Registry, _Owned):
             result = self._loops.run(result, running) if inspect.isawaitable(result) else result
             ends = dict(zip(leases, result if definition.chunk else [result]))
             outcomes = [
-                _Outcome.raised(lease, end, definition.final) if definition.chunk and isinstance(end, BaseException)
+                _Outcome.raised(lease, end, definition.final, self.app) if definition.chunk and isinstance(end, BaseException)
                 else _Outcome.returned(lease, end) for lease, end in ends.items()]
         except BaseException as raised:  # noqa: BLE001  Whatever a handler does, its task has an end.
             error = raised
-            outcomes = [_Outcome.raised(lease, error, definition.final) for lease in leases]
+            outcomes = [_Outcome.raised(lease, error, definition.final, self.app) for lease in leases]
         if os.getpid() != process:
             # The handler has made a copy of this process, which ends here. How the attempt has ended is told by the first one.
             _exit(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)

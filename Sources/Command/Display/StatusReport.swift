@@ -102,7 +102,7 @@ struct StatusReport {
         }
         for loss in losses(cluster) { lines += wrapped(loss, width: width).map { terminal.paint($0, .red) } }
         for warning in cluster.warnings + (cluster.notices ?? []) {
-            lines += wrapped("warning: " + warning, width: width).map { terminal.paint($0, .yellow) }
+            lines += wrapped("warning: " + asCalled(warning), width: width).map { terminal.paint($0, .yellow) }
         }
         return lines
     }

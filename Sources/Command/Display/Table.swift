@@ -1,13 +1,18 @@
 import Foundation
 
 /// Columns of text, aligned, as wide as they must be. What does not fit into the given width loses whole columns, those
-/// with the greatest `rank` first; then the text of the last column is cut.
+/// with the greatest `rank` first; then the text of the last column is cut, and then that of the widest ones.
 struct Table {
     struct Column {
         var title: String
         var isRightAligned = false
         /// 0: never left out.
         var rank = 0
+        /// A part of its text is of no use.
+        var isWhole = false
+
+        /// Numbers and ids are whole by themselves.
+        fileprivate var mayBeCut: Bool { !isWhole && !isRightAligned && title != "id" }
     }
 
     struct Cell: ExpressibleByStringLiteral {
@@ -32,6 +37,8 @@ struct Table {
     private static let gap = "  "
     /// The last column is not cut below this.
     private static let leastText = 12
+    /// Nor is any below this, if that is not enough.
+    private static let leastName = 6
 
     /// All columns, in as many tables as it takes to stay within the width; each begins with the first column.
     func folded(width: Int?, terminal: Terminal) -> [String] {
@@ -61,25 +68,33 @@ struct Table {
     /// Lines, the titles first. `width` nil: as wide as it gets.
     func lines(width: Int?, terminal: Terminal) -> [String] {
         var shown = Array(columns.indices)
-        /// Of the last column; nil: as much as there is.
-        var room: Int?
+        var widths = columns.indices.map { widthOf($0) }
         if let width {
             while widthOf(shown) > width,
                 let victim = shown.filter({ columns[$0].rank > 0 }).max(by: { columns[$0].rank < columns[$1].rank })
             {
                 shown.removeAll { $0 == victim }
             }
-            let others = shown.dropLast().map { widthOf($0) + Self.gap.count }.reduce(0, +)
-            if widthOf(shown) > width { room = max(width - others, Self.leastText) }
+            var excess = widthOf(shown) - width
+            if let last = shown.last, columns[last].mayBeCut {
+                let cut = max(0, min(excess, widths[last] - Self.leastText))
+                widths[last] -= cut
+                excess -= cut
+            }
+            while excess > 0, let widest = shown.filter({ columns[$0].mayBeCut }).max(by: { widths[$0] < widths[$1] }),
+                widths[widest] > Self.leastName
+            {
+                widths[widest] -= 1
+                excess -= 1
+            }
         }
         func line(_ cells: [Cell]) -> String {
             var text = ""
             for (place, column) in shown.enumerated() {
                 let isLast = place == shown.count - 1
                 var cell = cells[column]
-                if isLast, let room { cell.text = clipped(cell.text, room) }
-                let fill = String(
-                    repeating: " ", count: max(0, min(widthOf(column), isLast ? room ?? .max : .max) - cell.text.count))
+                cell.text = clipped(cell.text, widths[column])
+                let fill = String(repeating: " ", count: max(0, widths[column] - cell.text.count))
                 let painted = terminal.paint(cell.text, cell.colour)
                 text += columns[column].isRightAligned ? fill + painted : painted + (isLast ? "" : fill)
                 if !isLast { text += Self.gap }

@@ -11,6 +11,8 @@ struct DrillRecord: Sendable {
         var isKill: Bool
         /// Tasks that the node was given right before, so that it has something to lose.
         var burst: [TaskID] = []
+        /// Tasks of the highest priority that the node was given last: no backlog holds them up at its heir.
+        var probes: [TaskID] = []
         /// When somebody else became the owner; nil: nobody had to, or nobody was seen to.
         var takeover: Timestamp?
     }

@@ -44,6 +44,8 @@ struct DrillReport: Sendable {
     let ended: [String]
     /// From a kill to the first start, elsewhere, of a task that the killed node owned: ascending.
     let recoveries: [Duration]
+    /// The same for its tasks of ordinary priority, which wait behind what the others have: ascending.
+    let backlogs: [Duration]
 
     init(_ record: DrillRecord) {
         accepted = record.tasks.count
@@ -67,7 +69,9 @@ struct DrillReport: Sendable {
         kills = record.faults.count(where: \.isKill)
         pauses = record.faults.count - kills
         ended = record.ended
-        recoveries = record.faults.filter(\.isKill).compactMap { Self.recovery(from: $0, record.tasks) }.sorted()
+        let killed = record.faults.filter(\.isKill)
+        recoveries = killed.compactMap { Self.firstStart(of: $0.probes + $0.burst, after: $0, record.tasks) }.sorted()
+        backlogs = killed.compactMap { Self.firstStart(of: $0.burst, after: $0, record.tasks) }.sorted()
     }
 
     private static func cause(_ task: DrillRecord.Task, ran nodes: [String], _ faults: [DrillRecord.Fault]) -> Cause {
@@ -83,9 +87,11 @@ struct DrillReport: Sendable {
 
     /// Of what the node owned when it was killed, the first that started elsewhere once it had another owner: what was
     /// granted to others before the kill does not count.
-    private static func recovery(from kill: DrillRecord.Fault, _ tasks: [TaskID: DrillRecord.Task]) -> Duration? {
+    private static func firstStart(of ids: [TaskID], after kill: DrillRecord.Fault, _ tasks: [TaskID: DrillRecord.Task])
+        -> Duration?
+    {
         guard let takeover = kill.takeover else { return nil }
-        let starts = kill.burst.compactMap { id -> Timestamp? in
+        let starts = ids.compactMap { id -> Timestamp? in
             guard let document = tasks[id]?.document, document.worker != kill.node, let start = document.startedAt,
                 start >= takeover
             else { return nil }
@@ -94,13 +100,38 @@ struct DrillReport: Sendable {
         return starts.min().map { .milliseconds($0.milliseconds - kill.at.milliseconds) }
     }
 
-    var median: Duration? { recoveries.isEmpty ? nil : recoveries[recoveries.count / 2] }
-    var worst: Duration? { recoveries.last }
-
     /// 1 if anything is lost or has two outcomes, or a node has ended by itself.
     var exitCode: Int32 { lost.isEmpty && recordedTwice.isEmpty && ended.isEmpty ? 0 : 1 }
 
+    /// The verdict first, then the numbers that it rests on.
     func lines(terminal: Terminal) -> [String] {
+        let summary = wrapped(verdict, width: terminal.columns).map {
+            terminal.paint($0, exitCode == 0 ? .green : .red)
+        }
+        return summary + times.flatMap { wrapped($0, width: terminal.columns) } + [""] + table(terminal)
+    }
+
+    private var verdict: String {
+        func some(_ count: Int) -> String { count == 0 ? "none" : "\(count)" }
+        return
+            "\(exitCode == 0 ? "passed" : "failed"): \(completed) of \(accepted) completed, \(some(lost.count)) lost, "
+            + "\(some(recordedTwice.count)) with two outcomes" + (ended.isEmpty ? "" : "; a node has ended by itself")
+    }
+
+    /// The takeover and the backlog apart: the first is the cluster's doing, the second that of its load.
+    private var times: [String] {
+        func after(_ times: [Duration]) -> String? {
+            times.last.map { "after \(shown(times[times.count / 2], digits: 2)), at worst \(shown($0, digits: 2))" }
+        }
+        guard let takeover = after(recoveries) else {
+            return ["when the work of a killed node went on was not measured"]
+        }
+        let backlog = after(backlogs).map { "its oldest task began \($0): what has waited longer comes first" }
+        return ["work of a killed node went on \(takeover) (\(recoveries.count) of \(kills) kills)"]
+            + [backlog].compactMap(\.self)
+    }
+
+    private func table(_ terminal: Terminal) -> [String] {
         func line(_ title: String, _ count: Int, _ remark: String = "", isBad: Bool = false) -> String {
             let value = String(count)
             let fill = String(repeating: " ", count: max(1, 24 - title.count - value.count))
@@ -126,13 +157,6 @@ struct DrillReport: Sendable {
         for cause in order { if let count = runTwice[cause] { lines.append("  \(count): \(cause.text)") } }
         if !ended.isEmpty {
             lines.append(terminal.paint("ended by themselves, see their logs: \(ended.joined(separator: ", "))", .red))
-        }
-        if let median, let worst {
-            lines.append(
-                "from a kill to the first start elsewhere: median \(shown(median, digits: 2)), worst "
-                    + "\(shown(worst, digits: 2)) (\(recoveries.count) of \(kills) kills)")
-        } else {
-            lines.append("from a kill to the first start elsewhere: not measured")
         }
         return lines
     }

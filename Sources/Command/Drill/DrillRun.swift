@@ -133,10 +133,28 @@ actor DrillRun {
         }
     }
 
-    private func submit(_ count: Int, to node: ClusterState.Node) async throws -> [TaskID] {
+    private var ordinaryTask: SubmissionDocument {
         let payload = #"{"milliseconds":\#(settings.task.milliseconds),"count_file":"\#(runFile)"}"#
-        let task = SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
-        let body = JSONWriter.bytes(of: Array(repeating: task, count: count))
+        return SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
+    }
+
+    /// One that is due before the kill would be done by then. How long a kill takes is not known, so they are due in turn.
+    private var probes: [SubmissionDocument] {
+        [0.025, 0.05, 0.1, 0.2, 0.4, 0.8].map { delay in
+            var task = ordinaryTask
+            task.priority = 10
+            task.delay = delay
+            return task
+        }
+    }
+
+    private func submit(_ count: Int, to node: ClusterState.Node) async throws -> [TaskID] {
+        try await submit(Array(repeating: ordinaryTask, count: count), to: node)
+    }
+
+    private func submit(_ tasks: [SubmissionDocument], to node: ClusterState.Node) async throws -> [TaskID] {
+        let count = tasks.count
+        let body = JSONWriter.bytes(of: tasks)
         let now = Timestamp.now
         let answer: ClusterClient.Answer
         do {
@@ -231,9 +249,10 @@ actor DrillRun {
         let size = Double(slots) * settings.burstSeconds / (settings.task / .seconds(1))
         let burst = try await submit(max(1, Int(size)), to: node)
         try await rest(.milliseconds(100))
+        let urgent = try await submit(probes, to: node)
         let at = Timestamp(try await faults.kill(node.index).at)
         let place = record.faults.count
-        record.faults.append(DrillRecord.Fault(node: node.name, at: at, isKill: true, burst: burst))
+        record.faults.append(DrillRecord.Fault(node: node.name, at: at, isKill: true, burst: burst, probes: urgent))
         let killed = ContinuousClock.now
         await tell("\(shown(killed - begin).leftPadded(8))  killed \(node.name)")
         let others = ClusterClient(nodes: nodes.filter { $0.index != node.index }.map(\.url))

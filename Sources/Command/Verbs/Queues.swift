@@ -10,12 +10,20 @@ struct Queues: AsyncParsableCommand {
         defaultSubcommand: ListQueues.self)
 
     /// Changes settings, and says what holds now. A queue may be set before its first task comes; one that is misspelt looks the same.
-    static func change(_ queue: String, _ fields: [String: JSONValue], _ options: ChangeOptions) async throws {
+    ///
+    /// - Parameter refusesTypos: a queue that nobody knows, and whose name is near that of another one, is not changed.
+    static func change(
+        _ queue: String, _ fields: [String: JSONValue], _ options: ChangeOptions, refusesTypos: Bool = false
+    ) async throws {
         let path = try pathStep(queue, "queue")
         let client = try options.cluster.client()
-        // Only for the note: a cluster in trouble has to take the change all the same.
-        // Dropped: only a note depends on it.
+        // Dropped: a cluster in trouble has to take the change all the same.
         let known = try? await client.ask(.get, "/api/queues", as: QueuesDocument.self).0.queues.map(\.name)
+        if refusesTypos, let known, !known.contains(queue), let nearest = nearestName(to: queue, among: known) {
+            throw CommandFailure(
+                "there is no queue `\(queue)`; did you mean `\(nearest)`? Nothing was changed. With --new a queue is paused "
+                    + "before its first task comes", code: 64)
+        }
         let (settings, answer) = try await client.ask(
             .patch, "/api/queues/\(path)", body: JSONWriter.bytes(of: JSONValue.object(fields)), limit: .seconds(12),
             as: QueueSettingsDocument.self)
@@ -119,9 +127,16 @@ extension Queues {
         @Argument(help: "The queue.")
         var queue: String
 
+        @Flag(help: "The queue has had no task yet, and its name is meant as it is.")
+        var new = false
+
         @OptionGroup var change: ChangeOptions
 
-        func run() async throws { try await Queues.change(queue, ["paused": .bool(true)], change) }
+        /// Scripts pause queues ahead of their tasks, and nobody is there to say `--new`: they only get a note.
+        func run() async throws {
+            try await Queues.change(
+                queue, ["paused": .bool(true)], change, refusesTypos: !new && Terminal.output.isInteractive)
+        }
     }
 
     struct ResumeQueue: AsyncParsableCommand {

@@ -54,7 +54,7 @@ extension Schedule {
         static func lines(of schedules: SchedulesDocument, terminal: Terminal) -> [String] {
             var table = Table(columns: [
                 .init(title: "schedule"), .init(title: "when"), .init(title: "task"), .init(title: "overlap", rank: 2),
-                .init(title: "next"), .init(title: "last", rank: 1), .init(title: "home", rank: 3),
+                .init(title: "next", isWhole: true), .init(title: "last", rank: 1), .init(title: "home", rank: 3),
             ])
             table.rows = schedules.schedules.map { schedule in
                 let text = ScheduleText(schedule: schedule)

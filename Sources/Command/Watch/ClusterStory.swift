@@ -63,7 +63,7 @@ struct ClusterStory {
         for warning in current {
             var known = before[warning] ?? Warning(since: now)
             if !known.isTold, now.milliseconds - known.since.milliseconds >= Self.patience {
-                events.append(Event(at: known.since, text: warning, colour: .yellow))
+                events.append(Event(at: known.since, text: asCalled(warning), colour: .yellow))
                 known.isTold = true
             }
             warnings[warning] = known

@@ -67,7 +67,7 @@ extension Route {
         let clock = ContinuousClock()
         let begin = clock.now
         do {
-            let response = try await handler(api, request)
+            let response = try await isRead ? api.read(request, by: self) : handler(api, request)
             api.requests.note(self, request, response.status.code, took: clock.now - begin)
             return response
         } catch {

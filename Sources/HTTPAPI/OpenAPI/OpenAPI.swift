@@ -22,6 +22,12 @@ enum OpenAPI {
             "Made by `apus token add`. A node needs none unless it was told to, or its cluster requires tokens.",
     ]
 
+    private static let timing: JSONValue = [
+        "schema": ["type": "string", "examples": ["work;dur=4.5, age;dur=120.0"]],
+        "description":
+            "Milliseconds. work: how long the answer took to make. age: how long before this request that began.",
+    ]
+
     private static let paths: [String: JSONValue] = {
         var paths: [String: [String: JSONValue]] = [:]
         for route in Route.all {
@@ -45,7 +51,7 @@ enum OpenAPI {
             let scopes: [JSONValue] = route.scope.holders.names.map { ["token": [.string($0)]] }
             members["security"] = .array(scopes + [.object([:])])
         }
-        if !operation.parameters.isEmpty { members["parameters"] = .array(operation.parameters.map(parameter)) }
+        if !route.parameters.isEmpty { members["parameters"] = .array(route.parameters.map(parameter)) }
         if let body = operation.body {
             var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(body)]]
             if operation.takesLines {
@@ -77,6 +83,7 @@ enum OpenAPI {
             if answer.status != 204, answer.status != 101 {
                 response["content"] = .object([answer.mediaType: ["schema": schema]])
             }
+            if route.isRead { response["headers"] = ["Server-Timing": timing] }
             responses[String(answer.status)] = .object(response)
         }
         for kind in operation.problems + refusals { responses[String(kind.status.code)] = problem(kind.title) }

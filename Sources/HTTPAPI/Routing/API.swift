@@ -24,6 +24,7 @@ struct API: Sendable {
     /// Of the request that is being answered; nil: it has no token, and needs none.
     var caller: Caller?
     var requests = RequestMeter(Route.all)
+    let recent = RecentAnswers()
     let logger: Logger
 
     func json(

@@ -127,7 +127,7 @@ extension Response {
         var response = self
         response.headers[.accessControlAllowOrigin] = origin
         response.headers[.vary] = "Origin"
-        response.headers[.exposeHeaders] = "Location, Retry-After"
+        response.headers[.exposeHeaders] = "Location, Retry-After, Server-Timing"
         return response
     }
 

@@ -11,6 +11,8 @@ extension JSONObjectWriter<StreamEvent.Field> {
         put(.clusterID, pulse.clusterID?.description)
         put(.interval, interval.secondsValue)
         put(.resumed, isResumed)
+        // Earlier versions refuse parameters that they do not know, so a page asks only for what is named here.
+        put(.can, ["max_age", "search", "waiting", "errors", "workflows", "past", "troubles"])
         put(.members, pulse.members.map { MemberAddress(member: $0, scheme: scheme) })
     }
 

@@ -74,7 +74,7 @@ struct StreamEvent: Sendable {
 
     enum Field: String, CodingKey {
         case id, type, at, node
-        case now, cluster, interval, resumed, members, warnings, skipped, reason
+        case now, cluster, interval, resumed, can, members, warnings, skipped, reason
         case clusterID = "cluster_id"
         case readOnly = "read_only"
         case tryOthers = "try"

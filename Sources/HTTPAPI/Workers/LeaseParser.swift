@@ -252,6 +252,13 @@ struct LeaseParser {
         return failure ?? TaskFailure(type: "", message: "", isRetryable: true)
     }
 
+    /// A long text loses its middle: most languages begin a trace of calls with its cause, and Python ends it so.
+    private static func kept(of message: String) -> String {
+        guard message.utf8.count > Limits.errorBytes else { return message }
+        let start = message.start(upTo: Limits.errorBytes / 2) + "\n"
+        return start + message.end(upTo: Limits.errorBytes - start.utf8.count)
+    }
+
     private mutating func failure(_ pointer: String) throws(JSONError) -> TaskFailure? {
         let expected = "an object with \(Self.errorNames.joined(separator: ", "))"
         guard try reader.next(is: .object, pointer, expected, orNull: false) else { return nil }
@@ -261,8 +268,7 @@ struct LeaseParser {
         while let (key, place) = try reader.next(&members) {
             switch key {
             case "type": failure.type = try reader.text(place, upTo: Limits.nameBytes) ?? failure.type
-            // A trace of calls is often longer: its end says most.
-            case "message": failure.message = (try reader.string(place) ?? "").end(upTo: Limits.errorBytes)
+            case "message": failure.message = Self.kept(of: try reader.string(place) ?? "")
             case "retryable": failure.isRetryable = try reader.bool(place) ?? true
             default:
                 failure.retryAfter = try reader.seconds(place, upTo: Int(Limits.retryAfterMilliseconds / 1000)).map {

@@ -3,6 +3,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusWebServer
+import Foundation
 import HTTPTypes
 
 extension Route {
@@ -30,7 +31,7 @@ extension Route {
             method: .get, path: "/api/workflows", scope: .read,
             operation: Operation(
                 id: "listWorkflows", summary: "Workflows of the whole cluster, newest first.",
-                parameters: Operation.Parameter.page(of: "Workflows"),
+                parameters: Operation.Parameter.workflowFilters + Operation.Parameter.page(of: "Workflows"),
                 answers: [.init(status: 200, description: "A page.", schema: "WorkflowList")],
                 problems: [.invalidInput]),
             handler: { try await $0.workflows($1) }),
@@ -42,6 +43,14 @@ extension Route {
                 answers: [.init(status: 200, description: "The workflow.", schema: "WorkflowState")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.workflow($1) }),
+        Route(
+            method: .get, path: "/api/workflows/{id}/graph", scope: .task,
+            operation: Operation(
+                id: "getWorkflowGraph", summary: "A workflow in boxes of like tasks, and what holds it up.",
+                parameters: [.workflow],
+                answers: [.init(status: 200, description: "Its boxes.", schema: "WorkflowGraph")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.workflowGraph($1) }),
         Route(
             method: .post, path: "/api/workflows/{id}/tasks", scope: .submit,
             operation: Operation(
@@ -181,13 +190,32 @@ extension API {
         }
     }
 
+    /// `GET /api/workflows/{id}/graph`
+    func workflowGraph(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        let gone = Problem(.resultExpired, "workflow \(id) ended, and its result_ttl is over", id: id)
+        let graph = try await ask(aboutWorkflow: id, gone: gone) {
+            do {
+                let workflow = try await service.workflow(id)
+                let hold = await service.standings(of: [workflow.root])[id]?.holds.first
+                return WorkflowGraphDocument(WorkflowDocument(workflow), hold: hold)
+            } catch Untold.archived(let document) {
+                // Dropped: the client is told, and `GET /api/workflows/{id}` shows what the registry has.
+                guard let workflow = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(document)) else {
+                    throw Problem(.internalError, "the registry's document of workflow \(id) is damaged", id: id)
+                }
+                return WorkflowGraphDocument(workflow, hold: nil)
+            }
+        }
+        return json(graph, reserving: 512 + 512 * graph.boxes.count)
+    }
+
     /// `GET /api/workflows`
     func workflows(_ request: APIRequest) async throws -> Response {
-        var query = TaskQuery()
-        query.isOfWorkflows = true
-        try readPage(try request.query(["limit", "cursor"]), into: &query)
-        let page = await service.tasks(query)
-        return json(WorkflowListDocument(page), reserving: 256 + 256 * page.tasks.count)
+        let page = await service.tasks(try workflowQuery(request))
+        let standings = await service.standings(of: page.tasks)
+        return json(WorkflowListDocument(page, standings: standings), reserving: 256 + 512 * page.tasks.count)
     }
 
     /// `DELETE /api/workflows/{id}`

@@ -1,12 +1,13 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 
 extension Schemas {
     static let ofWorkflows: [String: JSONValue] = [
         "Workflow": workflow, "WorkflowTask": workflowTask, "AcceptedWorkflow": acceptedWorkflow,
         "WorkflowState": workflowState, "WorkflowList": workflowList, "MoreTasks": moreTasks,
-        "ExtendedWorkflow": extendedWorkflow,
+        "ExtendedWorkflow": extendedWorkflow, "WorkflowGraph": workflowGraph,
     ]
 
     private static let refs: JSONValue = [
@@ -92,21 +93,49 @@ extension Schemas {
 
     private static let failure = nullable(object(["type": string, "message": string, "retryable": boolean]))
 
+    private static let workflowStatus = words([
+        "running", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
+    ])
+    private static let workflowRole = words(["step", "compensation", "callback"])
+    private static let workflowSteps = object([
+        "total": count, "completed": count, "failed": count, "cancelled": count, "running": count, "waiting": count,
+    ])
+    private static let workflowHold = described(
+        nullable(
+            object([
+                "task": uuid, "name": string, "reason": words(WorkflowHold.Reason.allCases.map { "\($0)" }),
+                "text": string,
+            ])),
+        "The task that holds it up, or by which it has failed. Of several reasons the first in their list is told.")
+
+    static let workflowGraph = object([
+        "id": uuid, "name": nullable(string), "status": workflowStatus, "steps": workflowSteps,
+        "held_by": workflowHold,
+        "boxes": described(
+            array(
+                object([
+                    "index": count, "name": string,
+                    "task_type": described(nullable(string), "null: it has tasks of several types."),
+                    "role": workflowRole, "after": described(array(count), "Earlier boxes that it waits for."),
+                    "steps": workflowSteps,
+                    "tasks": described(
+                        array(object(["id": uuid, "name": string, "status": status])),
+                        "\(Limits.tasksOfBox) at most; those that have failed first."),
+                ])),
+            "\(Limits.boxes) at most. \(Limits.boxedTasks) or more tasks of a type that wait for the same boxes are one."
+        ),
+    ])
+
     static let workflowState = object([
-        "id": uuid, "name": nullable(string),
-        "status": words([
-            "running", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
-        ]), "node": nullable(string), "on_task_failure": words(["stop", "continue"]), "cancel_requested": boolean,
+        "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
+        "on_task_failure": words(["stop", "continue"]), "cancel_requested": boolean,
         "failed_by": described(nullable(string), "The task by which it fails."), "created_at": time,
         "finished_at": nullable(time), "error": failure,
         "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
-        "progress": object([
-            "total": count, "completed": count, "failed": count, "cancelled": count, "running": count,
-            "waiting": count,
-        ]),
+        "progress": workflowSteps,
         "tasks": array(
             object([
-                "ref": string, "id": uuid, "role": words(["step", "compensation", "callback"]), "task_type": string,
+                "ref": string, "id": uuid, "role": workflowRole, "task_type": string,
                 "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
                 "started_at": nullable(time), "finished_at": nullable(time), "error": failure,
             ])), "edges": array(object(["from": string, "to": string])),
@@ -118,6 +147,7 @@ extension Schemas {
                 "id": uuid, "name": nullable(string),
                 "status": words(["running", "failing", "completed", "failed", "cancelled"]),
                 "node": nullable(string), "created_at": time, "finished_at": nullable(time),
+                "steps": described(nullable(workflowSteps), "null: its owner does not tell."), "held_by": workflowHold,
             ])), "next_cursor": nullable(uuid),
         "missing": described(array(string), "Nodes that did not answer: what they own is not in here."),
     ])

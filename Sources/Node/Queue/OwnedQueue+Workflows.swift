@@ -20,6 +20,35 @@ extension OwnedQueue {
         return Self.picture(of: records.map(tellable))
     }
 
+    /// In steps. Each looks at workflows until it has seen as many tasks as one may have, or finds out why one lane waits.
+    func standings(of ids: [TaskID], _ reply: @escaping @Sendable ([WorkflowStanding]?) -> Void) {
+        var rest = ids[...]
+        var looks: [WorkflowLook] = []
+        var causes: [WorkflowLook.Lane: WaitCause] = [:]
+        var unexplained: [TaskRecord] = []
+        inSteps { [self] in
+            // The owner counts the tasks that come before it, which may be many.
+            while let task = unexplained.popLast() {
+                guard causes[WorkflowLook.Lane(task)] == nil else { continue }
+                causes[WorkflowLook.Lane(task)] = owner.waitCause(of: task, at: node.now)
+                return false
+            }
+            guard rest.isEmpty else {
+                var seen = 0
+                while seen < Limits.workflowTasks, let id = rest.popFirst() {
+                    guard mayVouch, let records = owner.workflow(id), let root = records.first else { continue }
+                    let look = WorkflowLook(tellable(root), tasks: records.dropFirst().map(tellable))
+                    looks.append(look)
+                    unexplained += look.ready
+                    seen += records.count
+                }
+                return false
+            }
+            reply(looks.map { $0.standing(causes, at: node.now, timestamp: node.timestamp) })
+            return true
+        }
+    }
+
     /// As much of each as fits a message, or a document of the registry.
     private static func picture(of records: [TaskRecord]) -> [TaskRecord] {
         let summaries = records.map(\.summary)

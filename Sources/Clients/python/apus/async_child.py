@@ -84,10 +84,10 @@ class AsyncChild:
             else:
                 result = await asyncio.get_running_loop().run_in_executor(self.threads, definition.run, task, context)
                 result = await result if inspect.isawaitable(result) else result
-            outcomes = process.returned(leases, definition, result)
+            outcomes = process.returned(leases, definition, result, self.settings["app"])
         except BaseException as error:  # noqa: BLE001  Whatever a handler does, its task has an end.
             told = apus.Stopped(context.stopped) if context.stopped else error
-            outcomes = [apus._Outcome.raised(lease, told, definition.final) for lease in leases]
+            outcomes = [apus._Outcome.raised(lease, told, definition.final, self.settings["app"]) for lease in leases]
         for lease in leases:
             del self.running[lease]
         self.line.send(frames.OUTCOMES, b"".join(frames.Ending(outcome.lease, outcome.is_retryable, 0, outcome.end).write() for outcome in outcomes))

@@ -135,9 +135,9 @@ class Child(apus._Owned):
                 self.context = None
         except BaseException as error:  # noqa: BLE001  Whatever a handler does, its task has an end.
             self.leave_copy(error)
-            return [apus._Outcome.raised(lease, error, definition.final) for lease in leases]
+            return [apus._Outcome.raised(lease, error, definition.final, self.settings["app"]) for lease in leases]
         self.leave_copy(None)
-        return process.returned(leases, definition, result)
+        return process.returned(leases, definition, result, self.settings["app"])
 
     def leave_copy(self, error: BaseException | None) -> None:
         """Ends a copy of this process that the handler has made, and forgotten: how the attempt has ended is told by the first one."""

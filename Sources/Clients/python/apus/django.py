@@ -12,7 +12,6 @@ from __future__ import annotations
 import datetime
 import hashlib
 import inspect
-import traceback
 import typing
 
 import apus
@@ -33,6 +32,12 @@ def _type_of(task: typing.Any) -> str:
     """The path of its function. Of a long one the end, and a digest that tells it from others."""
     path = str(task.module_path)
     return path if len(path) <= _NAME_BYTES else f"{hashlib.sha256(path.encode()).hexdigest()[:8]}.{path[9 - _NAME_BYTES:]}"
+
+
+def _traceback(message: str) -> str:
+    """Django wants it without the cause and the place, which stand before it."""
+    head, _, trace = message.partition("\n\n")
+    return trace if head.partition("\n")[2].startswith("  at ") else message
 
 
 class Backend(BaseTaskBackend):  # type: ignore[misc]
@@ -73,7 +78,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         result = TaskResult(
             task=task, id=told["id"], status=TaskResultStatus(_STATUSES.get(told["status"], "READY")), enqueued_at=times["created_at"],
             started_at=times["started_at"], finished_at=times["finished_at"], last_attempted_at=times["started_at"], args=payload["args"],
-            kwargs=payload["kwargs"], backend=self.alias, errors=[TaskError(exception_class_path=error["type"], traceback=error["message"])]
+            kwargs=payload["kwargs"], backend=self.alias, errors=[TaskError(exception_class_path=error["type"], traceback=_traceback(error["message"]))]
             if error else [], worker_ids=[told["worker"] or ""] * told["attempt"] if told.get("attempt") else [])
         object.__setattr__(result, "_return_value", told.get("result"))
         return result
@@ -95,7 +100,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         if isinstance(error, (apus.Failure, apus.Stopped)):
             raise error
         if error:
-            raise apus.Failure("".join(traceback.format_exception(error)), type=f"{type(error).__module__}.{type(error).__qualname__}") from error
+            raise apus._Renamed(apus._text(error), type=f"{type(error).__module__}.{type(error).__qualname__}") from error
 
     def _run(self, payload: dict[str, typing.Any], context: apus.Context) -> typing.Any:
         close_old_connections()

@@ -75,7 +75,7 @@ class Keeper:
         host = re.sub(r"[^a-z0-9._-]", "-", (options.name or socket.gethostname()).lower()).lstrip("._-") or "worker"
         self.name = f"{host[:40]}-{os.urandom(4).hex()}"
         self.crew = Crew({
-            "modules": options.modules, "nodes": options.nodes, "path": sys.path, "log_level": options.log_level,
+            "modules": options.modules, "nodes": options.nodes, "path": sys.path, "log_level": options.log_level, "app": options.app,
             "max_tasks": options.max_tasks, "max_memory": options.max_memory, "async_slots": options.async_slots, "keeper": os.getpid()},
             hear=self.hear, lost=self.lost)
 

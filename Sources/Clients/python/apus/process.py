@@ -31,6 +31,8 @@ class Settings(typing.TypedDict):
     #: Of `sys.path`, as the keeper has it.
     path: list[str]
     log_level: str
+    #: The version of the code, which its errors name.
+    app: str
     max_tasks: int
     #: In bytes; 0: any number.
     max_memory: int
@@ -144,11 +146,11 @@ def together(leased: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     return {**tasks[0], **own, "payload": [task["payload"] for task in tasks]}
 
 
-def returned(leases: list[str], definition: apus.Definition, result: typing.Any) -> list[apus._Outcome]:
+def returned(leases: list[str], definition: apus.Definition, result: typing.Any, app: str) -> list[apus._Outcome]:
     """What is told of tasks whose function has returned."""
     if not definition.chunk:
         return [apus._Outcome.returned(leases[0], result)]
-    return [apus._Outcome.raised(lease, one, definition.final) if isinstance(one, BaseException) else apus._Outcome.returned(lease, one)
+    return [apus._Outcome.raised(lease, one, definition.final, app) if isinstance(one, BaseException) else apus._Outcome.returned(lease, one)
             for lease, one in zip(leases, result)]
 
 

@@ -41,7 +41,9 @@ struct KeyVerb: AsyncParsableCommand {
                 return [Table.Cell(member.name), Table.Cell(keys)]
             }
             let lines =
-                [KeyVerb.standing(document), ""] + table.lines(width: nil, terminal: .output) + ["", document.advice]
+                [KeyVerb.standing(document), ""] + table.lines(width: nil, terminal: .output) + [
+                    "", asCalled(document.advice),
+                ]
             options.say(answer, lines.joined(separator: "\n"))
         }
     }

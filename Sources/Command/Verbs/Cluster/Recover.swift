@@ -83,7 +83,9 @@ struct RecoveryText {
             + report.lostLedgers.map { "  wait: " + away($0) }
             + (report.lostLedgers.isEmpty
                 ? []
-                : ["If those nodes will not come back, `apus recover --give-up --yes` goes on without their copies."])
+                : [
+                    "If those nodes will not come back, `\(calledAs) recover --give-up --yes` goes on without their copies."
+                ])
     }
 
     var lines: [String] {
@@ -91,7 +93,7 @@ struct RecoveryText {
             "",
             "Should the missing nodes come back with their disks, the cluster goes on by itself, and nothing is given up:",
             "wait for them if they may. Tasks that they hold of a ledger that was given up are taken in when they come back.",
-            "`apus recover\(report.isNeeded ? "" : " --give-up") --yes` goes on without them.",
+            "`\(calledAs) recover\(report.isNeeded ? "" : " --give-up") --yes` goes on without them.",
         ]
     }
 

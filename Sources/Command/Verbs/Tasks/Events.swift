@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusTaskLedger
 import ArgumentParser
 import Foundation
 
@@ -62,7 +63,14 @@ struct EventsText {
     }
 
     private func remark(_ event: EventsDocument.Event) -> String {
-        if let error = event.error { return "\(error.type): \(error.message)" }
+        if let error = event.error {
+            let read = ErrorCause(of: TaskFailure(type: error.type, message: error.message, isRetryable: false))
+            // A history keeps only the beginning of a trace, which would bury the events. A bare traceback may lack its end.
+            guard let place = read.place, !read.cause.isEmpty || read.trace != error.message else {
+                return "\(error.type): \(error.message)"
+            }
+            return error.type + (read.cause.isEmpty ? "" : ": \(read.cause)") + ", at \(place.text)"
+        }
         if let priority = event.priority { return "priority \(priority)" }
         if event.counts == true { return "counts towards poison" }
         return ""

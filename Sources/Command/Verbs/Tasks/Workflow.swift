@@ -21,44 +21,6 @@ struct Workflow: AsyncParsableCommand {
     }
 }
 
-struct WorkflowList: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Lists workflows of the whole cluster, newest first.")
-
-    @Option(help: "How many at most (1...1000).")
-    var limit = 50
-
-    @Flag(help: "Prints the answer of `GET /api/workflows` as it is.")
-    var json = false
-
-    @OptionGroup var client: ClientOptions
-
-    func run() async throws {
-        let (page, answer) = try await client.client().ask(
-            .get, "/api/workflows?limit=\(limit)", as: WorkflowListDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-        var table = Table(columns: [
-            .init(title: "id"), .init(title: "status"), .init(title: "age", isRightAligned: true),
-            .init(title: "node", rank: 1),
-            .init(title: "name"),
-        ])
-        let now = Date.now.timeIntervalSince1970
-        table.rows = page.workflows.map { workflow in
-            [
-                Table.Cell(workflow.id.description), Table.Cell(workflow.status, TaskReport.colour(workflow.status)),
-                Table.Cell(age(now - Double(workflow.createdAt.milliseconds) / 1000)), Table.Cell(workflow.node ?? "-"),
-                Table.Cell(workflow.name ?? ""),
-            ]
-        }
-        say(table.lines(width: Terminal.output.columns, terminal: .output).joined(separator: "\n"))
-        if page.workflows.isEmpty { say("no workflow") }
-        if page.next != nil { say("there are more: --limit") }
-        if !page.missing.isEmpty {
-            say("not listed, since they did not answer: \(page.missing.joined(separator: ", "))")
-        }
-    }
-}
-
 struct WorkflowAdd: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "add", abstract: "Adds tasks to a workflow that has not ended.")
@@ -164,7 +126,7 @@ struct WorkflowText {
         ]
         if let error = workflow.error { lines.append(terminal.paint("\(error.type): \(error.message)", .red)) }
         var table = Table(columns: [
-            .init(title: "task"), .init(title: "role"), .init(title: "type"), .init(title: "status"),
+            .init(title: "task"), .init(title: "role"), .init(title: "type"), .init(title: "status", isWhole: true),
             .init(title: "waits for"), .init(title: "worker", rank: 1), .init(title: "id", rank: 2),
         ])
         table.rows = workflow.tasks.map { task in

@@ -29,7 +29,7 @@ class Failure:
     attempt: int
     #: A stable word, or the name of the exception.
     type: str
-    #: With the stack, unless it was an `apus.Failure`.
+    #: Its cause first, then its place and the stack, unless it was an `apus.Failure`.
     message: str
     #: The id of its task.
     task: str

@@ -136,9 +136,10 @@ class SettingRoutes(Answering):
         raise Problem("not-found", f"there is no workflow {id}", id=id)
 
     def GET_workflows(self, query: Query, _: typing.Any) -> Answer:
-        self.check(query, "limit", "cursor")
-        if "cursor" in query:
-            raise NotInMemory("pages of workflows")
+        others = ("cursor", "status", "text", "messages", "created_after", "created_before")
+        self.check(query, "limit", *others)
+        if any(name in query for name in others):
+            raise NotInMemory("pages and filters of workflows")
         found = [workflow.summary() for _, workflow in sorted(self.workflows.all.items(), reverse=True)]
         return 200, {"workflows": found[:int(query.get("limit", _PAGE))], "next_cursor": None, "missing": []}
 

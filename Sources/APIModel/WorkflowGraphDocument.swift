@@ -1,0 +1,214 @@
+public import ApusPrimitives
+public import ApusService
+import ApusTaskLedger
+
+/// Answer of `GET /api/workflows/{id}/graph`: a workflow in so few boxes that one can draw it.
+///
+/// Tasks are taken layer by layer, parents first. `Limits.boxedTasks` or more of one type, whose parents are in the same boxes,
+/// are one box. If that leaves more than `Limits.boxes`, neighbours in this order share one. So arrows only lead to later boxes.
+public struct WorkflowGraphDocument: EncodedDocument {
+    public struct Box: EncodedDocument {
+        public struct Task: EncodedDocument {
+            public var id: TaskID
+            public var name: String
+            public var status: String
+        }
+
+        public var index: Int
+        public var name: String
+        /// Nil: it has tasks of several types.
+        public var taskType: String?
+        /// Of its first task: `step`, `compensation` or `callback`.
+        public var role: String
+        /// The boxes that it waits for, ascending.
+        public var after: [Int]
+        public var steps: WorkflowDocument.Progress
+        /// `Limits.tasksOfBox` at most: those that have failed first, those that have completed last.
+        public var tasks: [Task]
+
+        enum CodingKeys: String, CodingKey {
+            case index, name
+            case taskType = "task_type"
+            case role, after, steps, tasks
+        }
+    }
+
+    public var id: TaskID
+    public var name: String?
+    public var status: String
+    public var steps: WorkflowDocument.Progress
+    public var heldBy: WorkflowHoldDocument?
+    public var boxes: [Box]
+
+    enum CodingKeys: String, CodingKey {
+        case id, name, status, steps
+        case heldBy = "held_by"
+        case boxes
+    }
+
+    /// - Parameter hold: as its owner tells it. Of one that has failed, the document itself tells as much.
+    public init(_ workflow: WorkflowDocument, hold: WorkflowHold?) {
+        id = workflow.id
+        name = workflow.name
+        status = workflow.status
+        steps = workflow.progress
+        heldBy = (hold ?? workflow.failedStep).map(WorkflowHoldDocument.init)
+        boxes = Boxing(workflow.tasks).boxes
+    }
+}
+
+/// The task that holds a workflow up.
+public struct WorkflowHoldDocument: EncodedDocument {
+    public var task: TaskID
+    public var name: String
+    /// The name of a `WorkflowHold.Reason`.
+    public var reason: String
+    public var text: String
+
+    init(_ hold: WorkflowHold) {
+        task = hold.task
+        name = hold.name
+        reason = "\(hold.reason)"
+        text = hold.text
+    }
+}
+
+extension WorkflowDocument.Progress {
+    init(_ steps: StepCounts) {
+        self.init(
+            total: steps.total, completed: steps.completed, failed: steps.failed, cancelled: steps.cancelled,
+            running: steps.running, waiting: steps.waiting)
+    }
+
+    init(of tasks: [WorkflowDocument.Task]) {
+        var steps = StepCounts()
+        for task in tasks { steps.count(TaskStatus(name: task.status[...]) ?? .pending) }
+        self.init(steps)
+    }
+}
+
+extension WorkflowDocument {
+    fileprivate var failedStep: WorkflowHold? {
+        let steps = status == "failed" ? tasks.filter { $0.role == "step" } : []
+        guard let step = steps.first(where: { $0.ref == failedBy }) ?? steps.first(where: { $0.urgency == 0 }) else {
+            return nil
+        }
+        let failure = step.error.map { TaskFailure(type: $0.type, message: $0.message, isRetryable: false) }
+        return WorkflowHold(
+            .failed, task: step.id, name: step.ref, taskType: step.taskType, queue: "",
+            text: WorkflowHold.text(step.status, after: failure))
+    }
+}
+
+extension WorkflowDocument.Task {
+    /// Which of a box's tasks people look for first: the least.
+    fileprivate var urgency: Int {
+        switch status {
+        case "failed", "expired": 0
+        case "completed": 5
+        case "cancelled": 4
+        case _ where error != nil: 1
+        case "processing": 2
+        default: 3
+        }
+    }
+}
+
+/// Puts tasks into boxes. It knows both by their places.
+private struct Boxing {
+    private struct Kind: Hashable {
+        let role: String
+        let type: String
+        let after: Set<Int>
+    }
+
+    private let tasks: [WorkflowDocument.Task]
+    /// Of each task; none outside of the workflow.
+    private let parents: [[Int]]
+
+    init(_ tasks: [WorkflowDocument.Task]) {
+        let steps = tasks.indices.filter { tasks[$0].role == "step" }
+        let places = Dictionary(steps.map { (tasks[$0].ref, $0) }, uniquingKeysWith: { first, _ in first })
+        self.tasks = tasks
+        parents = tasks.map { $0.dependsOn.compactMap { places[$0] } }
+    }
+
+    var boxes: [WorkflowGraphDocument.Box] {
+        let fine = groups
+        let count = min(fine.count, Limits.boxes)
+        var members = [[Int]](repeating: [], count: count)
+        var boxOf = [Int](repeating: 0, count: tasks.count)
+        for (place, group) in fine.enumerated() {
+            let index = place * count / fine.count
+            members[index] += group
+            for task in group { boxOf[task] = index }
+        }
+        return members.enumerated().map { index, places in
+            let own = places.map { tasks[$0] }
+            let type = own.allSatisfy { $0.taskType == own[0].taskType } ? own[0].taskType : nil
+            let after = Set(places.lazy.flatMap { parents[$0] }.map { boxOf[$0] }.filter { $0 < index })
+            let shown = places.map { (tasks[$0].urgency, $0) }.sorted(by: <).prefix(Limits.tasksOfBox)
+            return WorkflowGraphDocument.Box(
+                index: index, name: Self.name(of: own.map(\.ref), type: type), taskType: type, role: own[0].role,
+                after: after.sorted(), steps: WorkflowDocument.Progress(of: own),
+                tasks: shown.map { .init(id: tasks[$1].id, name: tasks[$1].ref, status: tasks[$1].status) })
+        }
+    }
+
+    /// As many as there are, each after those that it waits for.
+    private var groups: [[Int]] {
+        var groups: [[Int]] = []
+        var groupOf = [Int](repeating: 0, count: tasks.count)
+        for layer in layers {
+            let kinds = Dictionary(grouping: layer) { task in
+                Kind(role: tasks[task].role, type: tasks[task].taskType, after: Set(parents[task].map { groupOf[$0] }))
+            }
+            for alike in kinds.values.sorted(by: { $0[0] < $1[0] }) {
+                for group in alike.count >= Limits.boxedTasks ? [alike] : alike.map({ [$0] }) {
+                    for task in group { groupOf[task] = groups.count }
+                    groups.append(group)
+                }
+            }
+        }
+        return groups
+    }
+
+    /// Each has the tasks whose parents are all in earlier ones. Only a damaged document has cycles: they are the last layer.
+    private var layers: [[Int]] {
+        var children = [[Int]](repeating: [], count: tasks.count)
+        for task in tasks.indices { for parent in parents[task] { children[parent].append(task) } }
+        var missing = parents.map(\.count)
+        var layers: [[Int]] = []
+        var layer = tasks.indices.filter { missing[$0] == 0 }
+        while !layer.isEmpty {
+            layers.append(layer)
+            var next: [Int] = []
+            for child in layer.flatMap({ children[$0] }) {
+                missing[child] -= 1
+                if missing[child] == 0 { next.append(child) }
+            }
+            layer = next.sorted()
+        }
+        return layers + [tasks.indices.filter { missing[$0] > 0 }]
+    }
+
+    /// `pages-0`, `pages-1` and so on are `pages`. Tasks whose names have no word in common are called by their type.
+    private static func name(of refs: [String], type: String?) -> String {
+        guard let first = refs.first, let last = refs.last, refs.count > 1 else { return refs.first ?? "" }
+        guard let type else { return "\(first) ... \(last)" }
+        var stem = first[...]
+        for ref in refs { stem = stem.prefix(zip(stem, ref).prefix { $0 == $1 }.count) }
+        func endsInWord(_ ref: String) -> Bool { ref.dropFirst(stem.count).first?.isLetter == true }
+        while let end = stem.last, !end.isLetter || refs.contains(where: endsInWord) { stem = stem.dropLast() }
+        return stem.isEmpty ? type : String(stem)
+    }
+}
+
+extension Limits {
+    /// Of the graph of one workflow.
+    public static let boxes = 200
+    /// So many tasks of one kind are one box.
+    public static let boxedTasks = 4
+    /// Tasks that a box names.
+    public static let tasksOfBox = 20
+}

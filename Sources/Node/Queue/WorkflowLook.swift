@@ -1,0 +1,126 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// One look at all tasks of a workflow: it counts the steps, and picks the few tasks that may hold the workflow up.
+///
+/// Compensations and callbacks are no steps, but may hold it up as well. Nothing holds up what has completed or was cancelled.
+struct WorkflowLook {
+    /// Tasks that are ready wait for the same reason if they have this in common.
+    struct Lane: Hashable {
+        let queue: String
+        let type: String
+
+        init(_ record: TaskRecord) { (queue, type) = (record.spec.queue, record.spec.type) }
+    }
+
+    private let id: TaskID
+    private var steps = StepCounts()
+    private var failed: TaskRecord?
+    /// The one that has failed most often.
+    private var retrying: TaskRecord?
+    /// The one that began first.
+    private var running: TaskRecord?
+    /// The one that is due first.
+    private var delayed: TaskRecord?
+    private var blocked: TaskRecord?
+    /// The first one of each lane; `Limits.workflowLanes` at most.
+    private(set) var ready: [TaskRecord] = []
+
+    init(_ root: TaskRecord, tasks: some Sequence<TaskRecord>) {
+        id = root.id
+        for task in tasks {
+            let isStep = task.spec.workflow?.isStep == true
+            if isStep { steps.count(task.status) }
+            guard root.status != .completed, root.status != .cancelled else { continue }
+            if task.id == root.failedBy { failed = task } else { consider(task, isStep: isStep) }
+        }
+        // Only what comes after the steps is left to wait for.
+        if !root.status.isFinal, steps.running + steps.waiting == 0 { failed = nil }
+    }
+
+    private mutating func consider(_ task: TaskRecord, isStep: Bool) {
+        switch task.status {
+        case .completed, .cancelled: break
+        case .failed, .expired: if isStep, failed == nil { failed = task }
+        case .blocked: if blocked == nil { blocked = task }
+        case .pending:
+            if ready.count < Limits.workflowLanes, !ready.contains(where: { Lane($0) == Lane(task) }) {
+                ready.append(task)
+            }
+        case .scheduled, .processing:
+            if task.failures > 0 {
+                if task.failures > retrying?.failures ?? 0 { retrying = task }
+            } else if task.status == .processing {
+                if running == nil || Self.isEarlier(task.startedAt, than: running?.startedAt) { running = task }
+            } else if delayed == nil || Self.isEarlier(task.due, than: delayed?.due) {
+                delayed = task
+            }
+        }
+    }
+
+    private static func isEarlier<Time: Comparable>(_ time: Time?, than other: Time?) -> Bool {
+        guard let time else { return false }
+        return other.map { time < $0 } ?? true
+    }
+
+    /// - Parameter causes: why the tasks of each lane wait.
+    func standing(_ causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp) -> WorkflowStanding {
+        func when(_ task: TaskRecord) -> String {
+            guard task.status == .processing else { return "begins in \(Self.words((task.due ?? now) - now))" }
+            return "runs for \(Self.words(timestamp - (task.startedAt ?? timestamp)))"
+        }
+        var holds = ready.map { Self.hold($0, causes[Lane($0)] ?? .next) }
+        if let failed {
+            holds.append(WorkflowHold(.failed, failed, WorkflowHold.text(failed.status.name, after: failed.failure)))
+        }
+        if let retrying {
+            let attempt = "try \(UInt64(retrying.failures) + 1) of \(Int(retrying.spec.retry.maxRetries) + 1)"
+            let text = WorkflowHold.text("\(attempt) \(when(retrying))", after: retrying.failure)
+            holds.append(WorkflowHold(.retrying, retrying, text))
+        }
+        if let running { holds.append(WorkflowHold(.running, running, when(running))) }
+        if let delayed { holds.append(WorkflowHold(.delayed, delayed, when(delayed))) }
+        if let blocked { holds.append(WorkflowHold(.others, blocked, "waits for other tasks")) }
+        return WorkflowStanding(id: id, steps: steps, holds: holds.worstFirst)
+    }
+
+    private static func hold(_ task: TaskRecord, _ cause: WaitCause) -> WorkflowHold {
+        let (queue, type) = (task.spec.queue, task.spec.type)
+        return switch cause {
+        case .queuePaused: WorkflowHold(.paused, task, "its queue \(queue) is paused")
+        case .queueLimited: WorkflowHold(.limit, task, "its queue \(queue) is at a limit")
+        case .typeLimited: WorkflowHold(.limit, task, "its type \(type) is at a limit")
+        case .breakerOpen: WorkflowHold(.breaker, task, "the breaker of its type \(type) is open")
+        case .fence, .ownerPaused: WorkflowHold(.moving, task, "changes owners")
+        case .solitude, .behind, .next, .ended, .runs, .granted, .notDue, .retryRest, .dependencies, .order:
+            WorkflowHold(.free, task, "waits for a free slot")
+        }
+    }
+
+    private static func words(_ duration: Duration) -> String {
+        let seconds = max(0, duration.milliseconds / 1000)
+        if seconds < 120 { return "\(seconds) s" }
+        if seconds < 7200 { return "\(seconds / 60) min" }
+        return seconds < 172_800 ? "\(seconds / 3600) h" : "\(seconds / 86_400) d"
+    }
+}
+
+extension WorkflowHold {
+    fileprivate init(_ reason: Reason, _ task: TaskRecord, _ text: String) {
+        var name = task.spec.workflow?.ref ?? ""
+        if case .compensation? = task.spec.workflow?.role { name += " (compensation)" }
+        self.init(reason, task: task.id, name: name, taskType: task.spec.type, queue: task.spec.queue, text: text)
+    }
+}
+
+extension [WorkflowHold] {
+    var worstFirst: Self { sorted { ($0.reason.rawValue, $0.task) < ($1.reason.rawValue, $1.task) } }
+}
+
+extension Limits {
+    /// Pairs of queue and type in one workflow of which it is asked why they wait.
+    static let workflowLanes = 8
+    /// Those of its lanes, and one of each other kind.
+    static let workflowHolds = workflowLanes + 5
+}

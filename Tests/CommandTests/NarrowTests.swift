@@ -1,0 +1,22 @@
+import Testing
+
+@testable import ApusCommand
+
+/// What is printed for a narrow screen, and for somebody who calls the program by another name.
+struct NarrowTests {
+    @Test(arguments: 34...70) func whatIsWholeStaysSoAndTheWidestGivesWay(width: Int) {
+        var table = Table(columns: [.init(title: "name"), .init(title: "when"), .init(title: "next", isWhole: true)])
+        table.rows = [["a-long-name-of-a-schedule-of-ours", "every 5 s", "2030-01-31 08:30"]]
+        let row = table.lines(width: width, terminal: .plain)[1]
+        #expect(row.count == min(width, 62) && row.hasSuffix("  2030-01-31 08:30"))
+        #expect(row.contains("every 5 s") || width < 39, "\(row)")
+    }
+
+    @Test func hintsSayHowTheProgramWasCalled() {
+        let hint = "apus waits; `apus recover` tells more. Make one first: apus token add"
+        #expect(asCalled(hint, by: "apus") == hint)
+        #expect(
+            asCalled(hint, by: "./cluster")
+                == "apus waits; `./cluster recover` tells more. Make one first: ./cluster token add")
+    }
+}
