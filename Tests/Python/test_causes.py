@@ -133,7 +133,7 @@ def test_a_node_keeps_both_ends_of_what_any_worker_tells(node, size):
     ask = {"worker": "other", "task_types": [f"other{size}"]}
     node.ask("POST", "/api/leases", ask)
     id = node.submit(f"other{size}", max_retries=0)
-    lease = node.ask("POST", "/api/leases", ask | {"wait": 30})["tasks"][0]["lease"]
+    lease = node.ask("POST", "/api/leases", ask | {"wait": 30})["leases"][0]["lease"]
     text = "the cause\n".ljust(size - 7, "x") + "the end"
     node.ask("POST", f"/api/leases/{lease}/fail", {"message": text})
     message = node.ended(id)["error"]["message"]

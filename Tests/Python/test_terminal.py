@@ -60,7 +60,8 @@ def test_tables_fit_the_screen(node, verb, columns):
     """Sentences may go on in the next line. A row of a table, whose cells are two spaces apart, may not."""
     code, text = say(node, *verb.split(), *{"workflow get": [node.workflow], "events": [node.failed]}.get(verb, []), columns=columns)
     rows = [line for line in text.splitlines() if re.search(r"\S  +\S", line)]
-    assert code == 0 and len(rows) >= 2 and max(map(len, rows)) <= columns, text
+    # One node alone is degraded.
+    assert code == (1 if verb == "status" else 0) and len(rows) >= 2 and max(map(len, rows)) <= columns, text
     assert not re.search(r"[0-9a-f]{8}-[0-9a-f-]*…", text), f"an id is cut:\n{text}"
     if verb == "schedule":
         whole = re.search(r"\d{4}-\d\d-\d\d \S+( \S+)?", say(node, verb)[1])[0]
@@ -94,4 +95,4 @@ def test_a_typo_pauses_no_queue_unless_it_is_meant(node):
 def test_hints_say_how_the_program_was_called(node, name):
     environment = {"APUS_CALLED_AS": name}
     assert f"`{name} --help`" in say(node, "no-such-verb-at-all", **environment)[1]
-    assert f"`{name} key new" in say(node, "key", "status", **environment)[1], "this one is made by the node"
+    assert f"first: {name} token add" in say(node, "token", "require", **environment)[1], "this one is made by the node"

@@ -26,28 +26,34 @@ def listed(node, query=""):
     return {workflow["id"]: workflow for workflow in node.ask("GET", f"/api/workflows?limit=1000&{query}")["workflows"]}
 
 
-def held(node, id, reason):
+def held(node, id, reason, name, text=".+"):
     """The workflow as it is listed, once that is what holds it up."""
-    return until(lambda: ((workflow := listed(node)[id])["held_by"] or {}).get("reason") == reason and workflow, f"it is held: {reason}")
+
+    def told():
+        workflow = listed(node)[id]
+        hold = workflow["held_by"]
+        return hold and (hold["reason"], hold["name"]) == (reason, name) and re.fullmatch(text, hold["text"]) and workflow
+
+    return until(told, f"it is held up by {name}, {reason}: {text}")
 
 
 def test_the_worst_of_several_reasons_is_told(node):
     """Each step that is added is worse than those before it."""
     node.ask("PATCH", "/api/queues/still", {"paused": True})
     node.ask("POST", "/api/leases", {"worker": "picky", "task_types": ["export"], "queues": ["elsewhere"]})
-    id = submit(node, "report", step("later", delay=630), step("last", depends_on=["later"]), on_task_failure="continue")
-    assert held(node, id, "delayed")["held_by"]["text"] == "begins in 10 min"
+    id = submit(node, "report", step("later", delay=3600), step("last", depends_on=["later"]), on_task_failure="continue")
+    held(node, id, "delayed", "later", r"begins in \d\d min")
     failing = {"task_type": "fail", "payload": {"message": "card expired"}}
     for added, reason, text in [
         (step("long", "sleep", payload={"seconds": 200}), "running", r"runs for \d+ s"),
         (step("mail", queue="still"), "paused", "its queue still is paused"),
         (step("export", "export"), "unserved", "nobody serves its type export in the queue default"),
-        (step("again", max_retries=4, retry={"backoff": "fixed", "base": 600}) | failing, "retrying", r"try 2 of 5 begins in \d+ min, \w+: card expired"),
+        (step("again", max_retries=4, retry={"backoff": "fixed", "base": 600}) | failing,
+         "retrying", r"try 2 of 5 begins in \d+ min, \w+: card expired"),
         (step("broken", max_retries=0) | failing, "failed", r"failed, \w+: card expired"),
     ]:
         ids = {task["ref"]: task["id"] for task in node.ask("POST", f"/api/workflows/{id}/tasks", {"tasks": [added]})["tasks"]}
-        hold = until(lambda: (hold := held(node, id, reason)["held_by"])["name"] == added["ref"] and re.fullmatch(text, hold["text"]) and hold, text)  # noqa: B023
-        assert hold["task"] == ids[added["ref"]]
+        assert held(node, id, reason, added["ref"], text)["held_by"]["task"] == ids[added["ref"]]
     workflow, graph = listed(node)[id], node.ask("GET", f"/api/workflows/{id}/graph")
     assert workflow["steps"] == graph["steps"] == {"total": 7, "completed": 0, "running": 1, "waiting": 5, "failed": 1, "cancelled": 0}
     assert workflow["held_by"] == graph["held_by"]
@@ -56,8 +62,9 @@ def test_the_worst_of_several_reasons_is_told(node):
 
 def test_a_compensation_holds_up_what_has_failed(node):
     node.ask("PATCH", "/api/queues/refunds", {"paused": True})
-    id = submit(node, "order", step("pay", compensate={"task_type": "noop", "queue": "refunds"}), step("ship", "fail", max_retries=0, depends_on=["pay"]))
-    assert held(node, id, "paused")["held_by"]["name"] == "pay (compensation)"
+    pay = step("pay", compensate={"task_type": "noop", "queue": "refunds"})
+    id = submit(node, "order", pay, step("ship", "fail", max_retries=0, depends_on=["pay"]))
+    held(node, id, "paused", "pay (compensation)")
     node.ask("PATCH", "/api/queues/refunds", {"paused": False})
     until(lambda: id in listed(node, "status=failed"), "it has failed")
     assert listed(node)[id]["held_by"]["name"] == "ship" and listed(node)[id]["steps"]["total"] == 2
@@ -69,7 +76,7 @@ def test_the_largest_workflow_is_three_boxes_and_shows_its_failed_step(node):
     pages = [step(f"pages-{number}", "fail", depends_on=["fetch"], delay=600) for number in range(998)]
     pages[517] = step("pages-517", "fail", depends_on=["fetch"], max_retries=0)
     id = submit(node, "catalogue", step("fetch"), *pages, step("sum", depends_on=["pages-1"]), on_task_failure="continue")
-    assert held(node, id, "failed")["steps"]["total"] == 1000
+    assert held(node, id, "failed", "pages-517")["steps"]["total"] == 1000
     boxes = node.ask("GET", f"/api/workflows/{id}/graph")["boxes"]
     assert [(box["name"], box["steps"]["total"], box["after"]) for box in boxes] == [("fetch", 1, []), ("pages", 998, [0]), ("sum", 1, [1])]
     assert (boxes[1]["tasks"][0]["name"], boxes[1]["tasks"][0]["status"]) == ("pages-517", "failed")

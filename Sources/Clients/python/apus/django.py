@@ -78,8 +78,9 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         result = TaskResult(
             task=task, id=told["id"], status=TaskResultStatus(_STATUSES.get(told["status"], "READY")), enqueued_at=times["created_at"],
             started_at=times["started_at"], finished_at=times["finished_at"], last_attempted_at=times["started_at"], args=payload["args"],
-            kwargs=payload["kwargs"], backend=self.alias, errors=[TaskError(exception_class_path=error["type"], traceback=_traceback(error["message"]))]
-            if error else [], worker_ids=[told["worker"] or ""] * told["attempt"] if told.get("attempt") else [])
+            kwargs=payload["kwargs"], backend=self.alias,
+            errors=[TaskError(exception_class_path=error["type"], traceback=_traceback(error["message"]))] if error else [],
+            worker_ids=[told["worker"] or ""] * told["attempt"] if told.get("attempt") else [])
         object.__setattr__(result, "_return_value", told.get("result"))
         return result
 
