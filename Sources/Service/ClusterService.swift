@@ -87,6 +87,8 @@ public protocol ClusterService: Sendable {
     func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension
     /// A workflow with the state of all its tasks.
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot
+    /// How far these workflows are. Those whose owners do not tell are left out.
+    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding]
 
     /// Gives tasks to a worker: a program outside of the cluster that runs them.
     func lease(_ request: LeaseRequest) async -> LeaseAnswer

@@ -31,9 +31,10 @@ public struct ErrorCause: Hashable, Sendable {
 
     public init(of failure: TaskFailure) {
         type = failure.type
-        let lines = failure.message.utf8.split(separator: 10, omittingEmptySubsequences: false).map {
+        var lines = failure.message.utf8.split(separator: 10, omittingEmptySubsequences: false).map {
             Substring($0.last == 13 ? $0.dropLast() : $0)
         }
+        if lines[0].hasPrefix("  + Exception Group Traceback") { lines = ["Traceback ("] + lines.compactMap(Self.unboxed) }
         guard let start = lines.firstIndex(where: { !$0.isEmpty }) else { return }
         var line = lines[start]
         // An exception without a text has no first line.
@@ -45,7 +46,7 @@ public struct ErrorCause: Hashable, Sendable {
         {
             line = lines[last...].first { !$0.isEmpty && !$0.hasPrefix(" ") } ?? ""
             let frames = lines.reversed().lazy.filter { $0.hasPrefix(Self.frame) }
-            place = (frames.first { !Self.isOfPackage($0) } ?? frames.first).flatMap(Self.python)
+            place = frames.filter { !Self.isOfPackage($0) }.compactMap(Self.python).first ?? frames.first.flatMap(Self.python)
             trace = failure.message
         } else {
             let frames = lines[start...].dropFirst().lazy.filter { $0.hasPrefix("    at ") }
@@ -65,6 +66,12 @@ public struct ErrorCause: Hashable, Sendable {
 
     private static let frame = "  File \""
 
+    /// Python draws a box around the members of a group of exceptions. Nil: the line is a part of that box.
+    private static func unboxed(_ line: Substring) -> Substring? {
+        let text = line.drop { $0 == " " }
+        return text.hasPrefix("| ") ? text.dropFirst(2) : nil
+    }
+
     /// `shop.errors.PaymentError: card expired` is `card expired`.
     private func withoutType(_ line: Substring) -> Substring {
         let head = line.prefix { $0 != ":" && $0 != " " }
@@ -74,9 +81,12 @@ public struct ErrorCause: Hashable, Sendable {
     }
 
     private mutating func readOwn(_ text: Substring) -> Bool {
-        guard let (spot, rest) = text.cut(at: " in "), let colon = spot.lastIndex(of: ":") else { return false }
+        // A folder may have " in " in its name, so the search begins at the line number.
+        guard let first = text.firstIndex(of: ":"), let (end, rest) = text[first...].cut(at: " in "),
+            let colon = end.lastIndex(of: ":")
+        else { return false }
         let (function, app) = rest.cut(at: ", ") ?? (rest, "")
-        place = Self.place(spot[..<colon], spot[colon...].dropFirst(), function)
+        place = Self.place(text[..<colon], end[colon...].dropFirst(), function)
         if place != nil, !app.isEmpty { version = String(app).start(upTo: Limits.placeBytes) }
         return place != nil
     }
