@@ -5,7 +5,7 @@ import PackageDescription
 // program. Each imports only those of earlier rows:
 //
 //     Primitives  Digests  Apus
-//     ApusTesting  Membership  Views  TaskLedger  WorkStealing  Schedules  EventLoop
+//     ApusTesting  Membership  Views  TaskLedger  WorkStealing  Schedules  Past  EventLoop
 //     Sealing
 //     Wire  Service  Journal  Registry  TaskExecution  WebServer  WebClient
 //     Peers  APIModel  TaskHandlers
@@ -88,6 +88,7 @@ let package = Package(
         room("ApusTaskLedger", ["ApusPrimitives", collections]),
         room("ApusWorkStealing", ["ApusPrimitives", collections]),
         room("ApusSchedules", ["ApusPrimitives"]),
+        room("ApusPast", ["ApusPrimitives"]),
 
         room("ApusWire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"]),
         room("ApusEventLoop", ["ApusPrimitives", "ApusCLibuv"]),
@@ -99,12 +100,12 @@ let package = Package(
         room("ApusPeers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),
 
         room("ApusTaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
-        room("ApusService", ["ApusPrimitives", "ApusTaskLedger", "ApusViews", logging]),
+        room("ApusService", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", logging]),
         room(
             "ApusNodeCore", in: "Node",
             [
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWorkStealing", "ApusSchedules",
-                "ApusWire", "ApusJournal",
+                "ApusWire", "ApusJournal", "ApusPast",
                 "ApusEventLoop", "ApusRegistry", "ApusPeers", "ApusSealing",
                 "ApusTaskExecution", "ApusService", "ApusAPIModel", collections, logging,
             ]),
@@ -115,7 +116,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusWire",
                 "ApusEventLoop", "ApusRegistry",
-                "ApusPeers", "ApusSealing",
+                "ApusPeers", "ApusSealing", "ApusPast",
                 "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", collections,
                 logging,
             ]),
@@ -141,13 +142,13 @@ let package = Package(
                 "ApusCImages",
                 "ApusCChild", httpTypes, logging,
             ]),
-        room("ApusAPIModel", ["ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusService"]),
+        room("ApusAPIModel", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", "ApusService"]),
         room(
             "ApusHTTPAPI",
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
                 "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusCDashboard", "ApusSealing",
+                "ApusAPIModel", "ApusCDashboard", "ApusSealing", "ApusPast",
                 httpTypes,
                 logging,
             ]),
@@ -195,7 +196,7 @@ let package = Package(
             "HTTPAPITests",
             [
                 "ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusHTTPAPI",
+                "ApusAPIModel", "ApusHTTPAPI", "ApusPast",
                 httpTypes,
                 logging, "ApusMutator",
             ], exclude: ["Golden", "Released"]),
@@ -212,6 +213,7 @@ let package = Package(
         tests("ViewsTests", ["ApusPrimitives", "ApusViews"]),
         tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", collections]),
         tests("WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
+        tests("PastTests", ["ApusPrimitives", "ApusPast", "ApusMutator"]),
         tests("SchedulesTests", ["ApusPrimitives", "ApusSchedules", "ApusMutator"]),
         tests(
             "WireTests",

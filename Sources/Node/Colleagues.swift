@@ -15,12 +15,13 @@ final class Colleagues: Sendable {
     let results: ResultStore
     let desk: WorkerRequests
     let activity: ActivityLog
+    let past: PastKeeper
     let node: NodeCore
 
     init(
         membership: MembershipActor, views: ViewKeeper, queue: OwnedQueue, replicas: Replicas, ledgers: LedgerKeeper,
         fence: PermitKeeper, slots: SlotPool, registry: RegistryLink, results: ResultStore, desk: WorkerRequests,
-        activity: ActivityLog, node: NodeCore
+        activity: ActivityLog, past: PastKeeper, node: NodeCore
     ) {
         self.membership = membership
         self.views = views
@@ -33,6 +34,7 @@ final class Colleagues: Sendable {
         self.results = results
         self.desk = desk
         self.activity = activity
+        self.past = past
         self.node = node
     }
 }
@@ -46,6 +48,7 @@ extension NodeContext {
     var results: ResultStore { colleaguesOnLoop.results }
     var outcomes: OutcomeWriter { colleaguesOnLoop.registry.outcomes }
     var activity: ActivityLog { colleaguesOnLoop.activity }
+    var past: PastKeeper { colleaguesOnLoop.past }
 
     private var colleaguesOnLoop: Colleagues {
         #if DEBUG

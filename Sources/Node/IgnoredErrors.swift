@@ -14,6 +14,7 @@ final class IgnoredErrors: Sendable {
         case journalDates = "journal_dates"
         case keys
         case link
+        case past
         case question
         case registry
         case replica

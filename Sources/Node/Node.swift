@@ -73,6 +73,7 @@ public final class Node: Sendable {
         var platform = NodePlatform(
             scheduler: loop, transport: links, door: door, registry: registry, volume: volume,
             results: DiskVolume(configuration.dataDirectory, on: loop),
+            past: PastPlatform(in: configuration.dataDirectory),
             openGossip: { received, unreachable in
                 try UDPSocket(
                     on: loop, bind: configuration.gossip, onReceive: { received($0, $1) },

@@ -44,6 +44,10 @@ public struct NodeConfiguration: Sendable {
     public var signsCallbacks = false
     /// Queues that have metrics of their own: the first ones that the node meets.
     public var metricsQueues = 50
+    /// What the register of ended tasks may take on the disk; 0: there is none.
+    public var registerBytes = 256 << 20
+    /// Where plots link to: a URL with `{type}`, `{queue}`, `{from}` and `{to}` in it.
+    public var grafana: String?
     /// When the next segment of the journal begins.
     public var journalSegmentBytes = 64 << 20
     /// What one step of the loop may go through: fewer where a few tasks are to be as much work as a million.

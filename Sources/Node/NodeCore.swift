@@ -51,7 +51,8 @@ package final class NodeCore: Sendable {
             slots: SlotPool(context, handlers: handlers, seed: random.next()),
             registry: RegistryLink(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
-            desk: WorkerRequests(context, types: stored.workerTypes), activity: ActivityLog(context), node: self)
+            desk: WorkerRequests(context, types: stored.workerTypes), activity: ActivityLog(context),
+            past: PastKeeper(context, on: platform.past, recovered: stored.ledgers), node: self)
     }
 
     package var service: any ClusterService { NodeService(context) }
@@ -86,6 +87,7 @@ package final class NodeCore: Sendable {
             context.results.start()
             actors.desk.onLoop { $0.start() }
             context.activity.start()
+            context.past.start()
             if let notice = context.openNotice { context.logger.warning("\(notice)") }
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
@@ -144,6 +146,7 @@ package final class NodeCore: Sendable {
             context.registry.stop()
         }
         await actors.ledgers.close(on: context.loop)
+        await actors.past.close(on: context.loop)
         await context.transport.shutdown()
     }
 

@@ -34,6 +34,7 @@ package struct NodePlatform: Sendable {
     package var volume: any Volume
     /// For large results, in the same folder: they do not hold up the journal.
     package var results: any Volume
+    package var past: PastPlatform
     package var openGossip: OpenGossip
     package var observePauses: ObservePauses
     /// When the loop last turned. From any thread.
@@ -55,7 +56,7 @@ package struct NodePlatform: Sendable {
 
     package init(
         scheduler: any Scheduler, transport: any PeerTransport, door: Door, registry: any Registry, volume: any Volume,
-        results: any Volume,
+        results: any Volume, past: PastPlatform,
         openGossip: @escaping OpenGossip, observePauses: @escaping ObservePauses,
         lastTurn: @escaping @Sendable () -> Instant, turns: @escaping @Sendable () -> LoopTurns,
         discard: @escaping @Sendable (Remains) -> Void, ownHosts: Set<String>?,
@@ -68,6 +69,7 @@ package struct NodePlatform: Sendable {
         self.registry = registry
         self.volume = volume
         self.results = results
+        self.past = past
         self.openGossip = openGossip
         self.observePauses = observePauses
         self.lastTurn = lastTurn

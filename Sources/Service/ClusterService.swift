@@ -1,3 +1,4 @@
+public import ApusPast
 public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
@@ -123,6 +124,10 @@ public protocol ClusterService: Sendable {
     func pulse() async -> ClusterPulse
     /// - Parameter seconds: at most `Limits.moments`.
     func history(seconds: Int) async -> ClusterHistory
+    /// - Parameter query: of `Limits.pastSteps` steps at most.
+    func past(_ query: PastQuery) async -> PastReport
+    /// A page of the register.
+    func ended(_ query: EndedQuery) async -> EndedReport
     /// Where members answer clients, also those that are gone: a page of any of them may ask this one.
     func clientAddresses() async -> [Address]
     /// What this node tells of itself alone.

@@ -43,6 +43,11 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case tokenless = 70
     case keys = 71
     case mending = 72
+    case sheets = 73
+    case sums = 74
+    case ended = 75
+    case hidden = 76
+    case sheetPart = 69
 
     // Messages without an answer.
     /// Also as a request, where no link is: answered by an empty frame.

@@ -57,6 +57,21 @@ struct NodeSettingsTests {
         #expect(problems(flags: [.clusterKey: file, .work: work]).first?.contains("is in the work folder") == true)
     }
 
+    @Test(
+        arguments: [
+            ("0", 0), ("1048575", nil), ("1024K", 1 << 20), ("256M", 256 << 20), ("64G", 64 << 30),
+            ("68719476737", nil),
+            ("-1", nil), ("M", nil), ("9999999999999G", nil),
+        ] as [(String, Int?)])
+    func theRegisterHasRoomWithinBoundsOrNone(text: String, bytes: Int?) {
+        #expect((try? settings(flags: [.registerBytes: text]))?.registerBytes == bytes)
+    }
+
+    @Test func aLinkToGrafanaIsAWebAddress() throws {
+        #expect(try settings(flags: [.grafana: "https://g/{type}"]).grafana == "https://g/{type}")
+        #expect(problems(flags: [.grafana: "javascript:1"]).count == 1)
+    }
+
     @Test func nothingSaidGivesACompleteNode() throws {
         let settings = try settings()
         #expect(settings.name.rawValue == "node-1")

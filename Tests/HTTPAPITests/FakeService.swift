@@ -1,3 +1,4 @@
+import ApusPast
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -37,6 +38,8 @@ final class FakeService: ClusterService {
         var report = Samples.cluster
         var keys = KeyReport(isRequired: false, members: [.init(name: Samples.cluster.answeredBy, keys: ["a1b2c3d4"])])
         var pulse = Samples.pulse
+        var past = PastReport()
+        var ended = EndedReport()
         var history = ClusterHistory(nodes: [:], missing: [])
         var isLive = true
         var unreadiness: String?
@@ -83,6 +86,8 @@ final class FakeService: ClusterService {
     var submitted: [TaskSpec] { update { $0.submitted } }
 
     func pulse() async -> ClusterPulse { update { $0.pulse } }
+    func past(_ query: PastQuery) async -> PastReport { update { $0.past } }
+    func ended(_ query: EndedQuery) async -> EndedReport { update { $0.ended } }
     func history(seconds: Int) async -> ClusterHistory { update { $0.history } }
     func clientAddresses() async -> [Address] { update { $0.pulse.members.map(\.http) } }
 

@@ -47,7 +47,7 @@ extension ProcessTests {
                 let scrape = try await Scrape(cluster.nodes[0])
                 let table = try Self.rows()
                 #expect(Set(table.keys) == Set(scrape.kinds.keys))
-                let open: Set<String> = ["queue", "operation", "version", "table"]
+                let open: Set<String> = ["queue", "task_type", "operation", "version", "table"]
                 for (name, row) in table {
                     let series = scrape.series.filter {
                         $0.name.hasPrefix(name) && $0.name.dropFirst(name.count).isPart

@@ -16,6 +16,7 @@ import Testing
             .serves: 40, .parents: 24, .workflow: 25, .extend: 26,
             .parentsEnded: 44, .keyed: 17, .ship: 18,
             .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
+            .sheets: 73, .sums: 74, .ended: 75, .hidden: 76, .sheetPart: 69,
             .visit: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
             .detour: 65, .tokenless: 70, .keys: 71, .mending: 72,
         ]

@@ -146,6 +146,8 @@ struct NodeRunner {
         configuration.logLoss = { StandardError.shared.loss }
         configuration.whenEnded = traces?.take
         configuration.fileAge = settings.keepFiles == 0 ? nil : .seconds(86_400 * settings.keepFiles)
+        configuration.registerBytes = settings.registerBytes
+        configuration.grafana = settings.grafana
         configuration.metricsQueues = settings.metricsQueues
         configuration.signsCallbacks = settings.callbackSecrets != nil
         return configuration

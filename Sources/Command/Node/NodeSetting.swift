@@ -30,6 +30,8 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case programs
     case secrets
     case keepFiles = "keep-files"
+    case registerBytes = "register-bytes"
+    case grafana
     case metricsQueues = "metrics-queues"
     case logLevel = "log-level"
     case logFormat = "log-format"

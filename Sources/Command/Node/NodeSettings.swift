@@ -77,6 +77,10 @@ struct NodeSettings: Equatable, Sendable {
     var secrets: SecretFolder?
     /// Days; 0: for ever.
     var keepFiles: Int
+    /// What the register of ended tasks may take: 0, or 1 MiB to 64 GiB. 256 MiB
+    var registerBytes: Int
+    /// Where plots link to. Nil: nowhere.
+    var grafana: String?
     /// Queues that have metrics of their own: 0...1000. 50
     var metricsQueues: Int
     /// `info`
@@ -140,6 +144,17 @@ extension NodeSettings {
         programs = reader.programs()
         secrets = reader.secretFolder(outside: work)
         keepFiles = reader.number(.keepFiles, standard: 30, in: 0...36_500)
+        registerBytes = reader.value(.registerBytes, standard: 256 << 20, "0, or bytes from 1M to 64G, such as 256M") {
+            let shift = ["K": 10, "M": 20, "G": 30][$0.suffix(1)] ?? 0
+            guard let count = Int($0.dropLast(shift > 0 ? 1 : 0)), (0...(64 << 30) >> shift).contains(count) else {
+                return nil
+            }
+            return count == 0 || count << shift >= 1 << 20 ? count << shift : nil
+        }
+        grafana = reader.value(.grafana, standard: nil, "a URL that begins with http:// or https://") {
+            text -> String?? in
+            text.hasPrefix("http://") || text.hasPrefix("https://") ? .some(text) : .none
+        }
         metricsQueues = reader.number(.metricsQueues, standard: 50, in: 0...1000)
         logLevel = reader.word(.logLevel, standard: .info)
         logFormat = reader.word(.logFormat, standard: .auto)
@@ -202,6 +217,8 @@ extension NodeSettings {
             case .programs: (setting, programs ?? "-")
             case .secrets: (setting, secrets?.path ?? "-")
             case .keepFiles: (setting, String(keepFiles))
+            case .registerBytes: (setting, String(registerBytes))
+            case .grafana: (setting, grafana ?? "-")
             case .metricsQueues: (setting, String(metricsQueues))
             case .logLevel: (setting, logLevel.rawValue)
             case .logFormat: (setting, logFormat.rawValue)

@@ -9,7 +9,8 @@ enum Schemas {
 
     private static let subjects: [[String: JSONValue]] = [
         ofTasks, ofDeadLetters, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps, ofLeases, ofTaskTypes, ofCluster,
-        ofNodes, ofWatching, ofMetrics, ofClusterKey, ofTokens, ["Problem": problem, "OpenAPI": ["type": "object"]],
+        ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
+        ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]
 
     // MARK: Parts

@@ -30,7 +30,7 @@ extension API {
     }
 
     /// Of a queue, or of a type. One that no task can have is a mistake.
-    private func name(_ parameter: String, _ parameters: [String: String]) throws(Problem) -> String? {
+    func name(_ parameter: String, _ parameters: [String: String]) throws(Problem) -> String? {
         guard let name = parameters[parameter], name.utf8.count > Limits.nameBytes else { return parameters[parameter] }
         throw Problem.invalid("?\(parameter)", "must be at most \(Limits.nameBytes) bytes, got \(quoted(name))")
     }
@@ -66,7 +66,7 @@ extension API {
         query.before = min(query.before ?? first, first)
     }
 
-    private func time(_ name: String, _ parameters: [String: String]) throws(Problem) -> Timestamp? {
+    func time(_ name: String, _ parameters: [String: String]) throws(Problem) -> Timestamp? {
         guard let text = parameters[name] else { return nil }
         // A plus sign that was not escaped may have become a space.
         guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {

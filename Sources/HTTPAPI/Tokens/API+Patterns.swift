@@ -26,14 +26,17 @@ extension API {
             throw .outside(token, "this is about tasks of all queues and types")
         case .task: try await requireWithinPatterns(try taskID(request))
         case .lease: if let lease = WorkerLease(request.parameter) { try await requireWithinPatterns([lease]) }
-        case .filter:
-            let query = try request.query([], andAnyAfter: "")
-            guard query["queue"].map(token.covers(queue:)) ?? token.queues.isEmpty else {
-                throw .outside(token, "?queue has to name one of its queues")
-            }
-            guard query["task_type"].map(token.covers(type:)) ?? token.types.isEmpty else {
-                throw .outside(token, "?task_type has to name one of its types")
-            }
+        case .filter: try requireWithinPatterns(filter: try request.query([], andAnyAfter: ""))
+        }
+    }
+
+    func requireWithinPatterns(filter query: [String: String]) throws(Problem) {
+        guard let token = confined else { return }
+        guard query["queue"].map(token.covers(queue:)) ?? token.queues.isEmpty else {
+            throw .outside(token, "?queue has to name one of its queues")
+        }
+        guard query["task_type"].map(token.covers(type:)) ?? token.types.isEmpty else {
+            throw .outside(token, "?task_type has to name one of its types")
         }
     }
 

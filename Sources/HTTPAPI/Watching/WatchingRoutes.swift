@@ -46,14 +46,21 @@ extension Route {
         Route(
             method: .get, path: "/api/history", scope: .watch,
             operation: Operation(
-                id: "getHistory", summary: "What the nodes did in each of the last seconds, as they remember it.",
+                id: "getHistory",
+                summary:
+                    "What the cluster did in a span of the last week; or what each node did in each of the last seconds.",
                 parameters: [
                     .query(
                         "seconds",
                         ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.moments)), "default": 600],
-                        "How many.")
+                        "How many of the last seconds. It goes with no other parameter.")
+                ] + Operation.Parameter.ofSpan,
+                answers: [
+                    .init(
+                        status: 200,
+                        description: "Rows of the span; or, with `seconds` or no parameter, a number for each second.",
+                        schema: "HistoryAnswer")
                 ],
-                answers: [.init(status: 200, description: "A number for each second.", schema: "History")],
                 problems: [.invalidInput]),
             handler: { try await $0.history($1) }),
     ]
@@ -153,7 +160,9 @@ extension API {
 
     /// `GET /api/history`
     func history(_ request: APIRequest) async throws -> Response {
-        let text = try request.query(["seconds"])["seconds"] ?? "\(Limits.moments)"
+        let parameters = try request.query(["seconds"] + Operation.Parameter.ofSpan.map(\.name))
+        if parameters.keys.contains(where: { $0 != "seconds" }) { return try await past(parameters) }
+        let text = parameters["seconds"] ?? "\(Limits.moments)"
         guard let seconds = Int(text), (1...Limits.moments).contains(seconds) else {
             throw Problem.invalid("?seconds", "must be 1...\(Limits.moments), got \(quoted(text))")
         }

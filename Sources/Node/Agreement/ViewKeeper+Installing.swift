@@ -38,6 +38,7 @@ extension ViewKeeper {
         node.colleagues.queue.onLoop { $0.install(view, after: previous) }
         node.colleagues.slots.onLoop { $0.install(view) }
         node.results.install(view, after: previous)
+        node.past.viewChanged()
         node.colleagues.desk.onLoop { $0.viewInstalled() }
         link(node.colleagues.membership.onLoop { $0.members })
         node.fence.viewInstalled(view)

@@ -37,6 +37,8 @@ enum CallTable {
         Row(.visit), Row(.finish), Row(.note), Row(.expect), Row(.ready), Row(.types),
         // Large results.
         Row(.keep), Row(.read), Row(.scrub), Row(.needed), Row(.doubt), Row(.mending),
+        // The past.
+        Row(.sheets), Row(.sheetPart), Row(.sums), Row(.ended), Row(.hidden),
         // The cluster.
         Row(.status), Row(.order), Row(.schedules), Row(.pushPull), Row(.permit), Row(.installed), Row(.evidence),
         Row(.view), Row(.pulse), Row(.moments), Row(.detour), Row(.tokenless), Row(.keys),

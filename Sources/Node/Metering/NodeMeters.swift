@@ -84,7 +84,10 @@ extension OwnedQueue {
     /// All that was decided since the last time, for the journal.
     func takeUnwritten() -> [JournalRecord] {
         let records = owner.takeUnwritten()
-        if !records.isEmpty { node.meters.onLoop.tasks.note(records, at: node.now) { owner.task($0) } }
+        for record in records {
+            node.meters.onLoop.tasks.note(CollectionOfOne(record), at: node.now) { owner.task($0) }
+            node.past.note(record, facts: exchange(&node.meters.onLoop.tasks.facts, with: [])) { owner.task($0) }
+        }
         return records
     }
 

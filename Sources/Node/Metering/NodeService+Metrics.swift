@@ -9,7 +9,7 @@ extension NodeService {
     func metrics() async -> [Metric] {
         let figures = await actors.queue.figures()
         return byQueue(figures) + ofTasks(figures) + ofCluster(figures) + ofNode(figures) + ofTables(figures)
-            + ProcessFigures.metrics
+            + (await node.loop.run { [node] in node.past.types }).metrics + ProcessFigures.metrics
     }
 
     private func ofTables(_ figures: NodeFigures) -> [Metric] {

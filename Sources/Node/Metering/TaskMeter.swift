@@ -39,6 +39,8 @@ struct TaskMeter: Sendable {
     /// The first one is `other`.
     private(set) var queues = [Queue(name: Self.other)]
     private(set) var types = TypeMeter()
+    /// What was noted, until the history takes it.
+    var facts: [PastFact] = []
     private var places = [Self.other: 0]  // Bound: `limit`.
     private let limit: Int
     private var now = Instant.zero
@@ -90,7 +92,7 @@ struct TaskMeter: Sendable {
     }
 
     /// - Parameter task: as it is after all of these entries.
-    mutating func note(_ records: [JournalRecord], at now: Instant, task: (TaskID) -> TaskRecord?) {
+    mutating func note(_ records: some Sequence<JournalRecord>, at now: Instant, task: (TaskID) -> TaskRecord?) {
         advance(to: now)
         // Two parents may have ended at once.
         var endedByParents: Set<TaskID> = []
@@ -138,11 +140,15 @@ struct TaskMeter: Sendable {
     // A workflow is no task: it is in no queue, and nobody runs it.
 
     private mutating func accepted(_ acceptance: Acceptance) {
-        if !acceptance.spec.isWorkflow { queues[place(of: acceptance.spec.queue)].accepted += 1 }
+        guard !acceptance.spec.isWorkflow else { return }
+        queues[place(of: acceptance.spec.queue)].accepted += 1
+        facts.append(PastFact(.accepted, of: acceptance.spec))
     }
 
     private mutating func ended(_ record: TaskRecord, _ status: TaskStatus) {
-        if !record.spec.isWorkflow { queues[place(of: record.spec.queue)].ended[Int(status.rawValue)] += 1 }
+        guard !record.spec.isWorkflow else { return }
+        queues[place(of: record.spec.queue)].ended[Int(status.rawValue)] += 1
+        facts.append(PastFact(.ended(status), of: record.spec))
     }
 
     private mutating func started(_ record: TaskRecord, _ token: Token, at now: Instant) {
@@ -151,9 +157,10 @@ struct TaskMeter: Sendable {
         // Of what waited for other tasks, or was changed, nobody knows how long it has been ready.
         guard token.run == 1, token.attempt == record.idleLeases + 1, record.changes == 0,
             record.spec.dependencies.isEmpty
-        else { return }
+        else { return facts.append(PastFact(.started(wait: nil), of: record.spec)) }
         let wait = max(.zero, now - record.enqueuedAt - .milliseconds(Int64(record.spec.delay)))
         queues[place].waits.add(wait)
+        facts.append(PastFact(.started(wait: wait), of: record.spec))
         types.started(record.spec.type, after: wait)
     }
 
@@ -165,13 +172,15 @@ struct TaskMeter: Sendable {
         if begin == nil, end == .interrupted { return }
         let place = place(of: record.spec.queue)
         queues[place].attempts[end.rawValue] += 1
-        guard let begin else {
+        let run = end == .interrupted ? nil : begin.map { max(.zero, time - $0) }
+        let failure = end == .failed || end == .timedOut ? record.failure : nil
+        facts.append(PastFact(.attemptEnded(end, run: run, failure), of: record.spec))
+        if begin == nil {
             // The message that it had begun was lost.
             queues[place].started += 1
-            return
+            facts.append(PastFact(.started(wait: nil), of: record.spec))
         }
-        guard end != .interrupted else { return }
-        let run = Duration.milliseconds(max(0, time.milliseconds - begin.milliseconds))
+        guard let run else { return }
         queues[place].runs.add(run)
         types.ended(record.spec.type, hasFailed: end != .completed, after: run)
     }

@@ -16,8 +16,10 @@ extension OwnedQueue {
 
     func carryOut(_ wish: TaskChangeRequest, _ reply: @escaping @Sendable (TaskChangeReply) -> Void) {
         let number = commits.newRequest()
+        setPurging(wish.wish == .purge)
         let decision = owner.carryOut(
             wish.wish, for: wish.task, request: number, at: node.now, timestamp: node.timestamp)
+        setPurging(false)
         #if PLANTED_BUGS
         if PlantedBug.isActive(.changeToldBeforeCommit), decision == .done {
             reply(TaskChangeReply(decision: .done, record: owner.task(wish.task)))

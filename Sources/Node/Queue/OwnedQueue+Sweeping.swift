@@ -20,6 +20,7 @@ extension OwnedQueue {
         }
         var sweep = sweep
         let before = sweep.done
+        setPurging(request.isPurge)
         owner.changeDeadLetters(
             &sweep, isPurge: request.isPurge, at: node.now, timestamp: node.timestamp,
             request: {
@@ -36,6 +37,7 @@ extension OwnedQueue {
                 // As of the request: what fails while the sweep goes on comes into no age that was asked for.
                 return request.filter.fits(record, at: tally.began)
             })
+        setPurging(false)
         if sweep.done > before { turn() }
         guard sweep.isOver else {
             return node.scheduler.execute { [self, sweep] in onLoop { $0.sweep(sweep, request, tally, reply) } }

@@ -91,6 +91,7 @@ extension OwnedQueue {
         writeDown()
         owner.flush(isLinked: { node.isLinked($0) }, copies: copies, into: &effects)
         owner.collect(into: &effects)
+        node.past.commit { owner.copy(of: $0)?.committed }
     }
 
     /// Hands what is new to the journal. Before anybody else may write about the same ledgers.

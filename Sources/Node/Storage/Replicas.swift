@@ -146,6 +146,8 @@ final class Replicas: @unchecked Sendable {
             if let ledger = view?.ledger(id) { replicas[id]?.seal(ledger.term, into: &records) }
         }
         let answer = change(&replicas[id, default: Replica(id: id)], &records)
+        for record in records { node.past.note(record) { replicas[id]?.copy.state[$0] } }
+        node.past.commit(id, upTo: replicas[id]?.copy.committed ?? 0)
         if replicas[id]?.hasSuperseded == true { node.discard(Remains(replicas[id]?.takeSuperseded())) }
         return answer
     }
@@ -156,6 +158,7 @@ final class Replicas: @unchecked Sendable {
         bequests[id] = nil
         guard replicas[id] != nil else { return }
         write([.dropped(id)])
+        node.past.note(.dropped(id)) { _ in nil }
         node.discard(Remains(replicas.removeValue(forKey: id)))
     }
 

@@ -44,6 +44,7 @@ extension OwnedQueue {
         func wallClock(_ instant: Instant) -> Timestamp {
             Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
         }
+        node.past.tookOver(from: former, in: view?.number ?? 0)
         node.meters.onLoop.takeovers += 1
         node.meters.onLoop.recovered += UInt64(record.recovered)
         let member = node.colleagues.membership.onLoop { $0.members.last { $0.id.name == former } }

@@ -6,6 +6,7 @@ import ApusWire
 extension NodeService {
     func lease(_ request: LeaseRequest) async -> LeaseAnswer {
         let visit = node.attendance.enter(request, at: node.now)
+        if let app = request.card.app { actors.past.saw(version: app, serving: request.taskTypes) }
         let answer = await grant(request)
         node.attendance.leave(visit, isLost: Task.isCancelled, at: node.now)
         return answer

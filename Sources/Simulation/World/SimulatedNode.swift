@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusJournal
 package import ApusNodeCore
+import ApusPast
 import ApusPeers
 package import ApusPrimitives
 import ApusRegistry
@@ -50,6 +51,8 @@ package final class SimulatedNode: @unchecked Sendable {
     package let index: Int
     package let name: NodeName
     package let disk: VirtualDisk
+    /// The history and the register. Nothing of them is synced, and their files take no time.
+    let past = MemoryFolder()
     /// The clocks of this machine: jumps and drift.
     package let clock: VirtualClock
     package let gossip: Address
@@ -189,7 +192,7 @@ package final class SimulatedNode: @unchecked Sendable {
         }
         let platform = NodePlatform(
             scheduler: process, transport: links, door: door, registry: registry ?? StaticRegistry(scheduler: process),
-            volume: volume, results: results,
+            volume: volume, results: results, past: PastPlatform(folder: past) { _, job in job() },
             openGossip: { received, unreachable in
                 VirtualDatagramChannel(
                     process, on: index, network: network, receive: received, unreachable: unreachable)
@@ -257,6 +260,9 @@ package final class SimulatedNode: @unchecked Sendable {
         if wasUp { end(.crashed(kind), keepsPower: kind == .kill) }
         guard kind == .powerLoss else { return }
         disk.losePower()
+        // Each file is torn somewhere in its last bytes. The time says where, so that no other draw changes.
+        let torn = Int(world.now.nanoseconds.magnitude % 400)
+        past.change { files in files = files.mapValues { Array($0.dropLast(torn)) } }
         if !wasUp, isPowered { world.network.processEnded(on: index, isPowered: false) }
         isPowered = false
     }
@@ -296,6 +302,7 @@ package final class SimulatedNode: @unchecked Sendable {
     package func loseDisk() {
         if core != nil { crash(.kill) }
         disk.wipe()
+        past.change { $0 = [:] }
     }
 
     private func assertOutside() {

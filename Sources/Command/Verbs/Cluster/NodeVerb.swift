@@ -165,6 +165,12 @@ struct NodeVerb: AsyncParsableCommand {
         help: "Days after which images, and mails in the folder `outbox`, are removed; 0: never. (default: 30)")
     var keepFiles: String?
 
+    @Option(help: "What the register of ended tasks may take on the disk; 0 keeps none. (default: 256M)")
+    var registerBytes: String?
+
+    @Option(help: "A URL that plots link to, with {type}, {queue}, {from} and {to} in it. (default: none)")
+    var grafana: String?
+
     @Option(help: "Queues that have metrics of their own, the first ones that the node meets. (default: 50)")
     var metricsQueues: String?
 
@@ -203,6 +209,7 @@ struct NodeVerb: AsyncParsableCommand {
             .clusterKey: clusterKey, .open: open,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
             .secrets: secrets,
+            .registerBytes: registerBytes, .grafana: grafana,
             .keepFiles: keepFiles, .metricsQueues: metricsQueues, .logLevel: logLevel, .logFormat: logFormat,
         ]
         return said.compactMapValues { $0 }

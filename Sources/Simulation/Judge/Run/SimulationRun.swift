@@ -47,6 +47,7 @@ package final class SimulationRun: @unchecked Sendable {
     private var gaps = Gaps()
     private var recoveries = 0
     private var surrenders = 0
+    private var register: RegisterChecker?
     /// A step may do several things: each goes through so many tasks as are meant.
     private static let stepFactor = 8
 
@@ -84,6 +85,7 @@ package final class SimulationRun: @unchecked Sendable {
         form()
         suffer()
         recover()
+        readThePast()
         let report = summary()
         world.end()
         return report
@@ -277,6 +279,22 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
+    /// Only where all that was committed is known.
+    private func readThePast() {
+        guard violation == nil, !plan.isBeyond, stage.excused.isEmpty, stage.harmed.isEmpty,
+            let node = world.nodes.first(where: \.isUp), let time = submissions.ids.first?.createdAt
+        else { return }
+        node.call {
+            await RegisterChecker(asking: $0, around: time)
+        } _: { [self] in
+            register = $0
+        }
+        go(until: { register != nil }, atMost: .seconds(60))
+        found(inspector.inspect())
+        let ledgers = inspector.histories.sorted { $0.key < $1.key }.map(\.value)
+        if let problem = register?.problem(by: ledgers) { found(Violation(.falseRegister, problem, at: world.now)) }
+    }
+
     /// In the middle of the healed time schedules are watched for a while; then all of them end.
     private func watchSchedules() {
         guard plan.options["schedules"] > 0 else { return }
@@ -408,7 +426,8 @@ package final class SimulationRun: @unchecked Sendable {
             "additions to workflows": world.observations.additions.count + submissions.workflows.additions.count,
             "questions for the past": counters.pasts, "states in the past": answers.pasts,
             "states in the past of quiet times": answers.quietPasts, "pulses": answers.pulses.pulses,
-            "lists of tasks": counters.wholeLists,
+            "lists of tasks": counters.wholeLists, "lines of the register": register?.lines.count ?? 0,
+            "completed in the history": register?.completed ?? 0,
             "outcomes of workers": workers?.finished ?? 0, "large results": world.largeResults,
             "ledgers destroyed": stage.excused.count,
             "recoveries by an operator": recoveries, "copies given up by an operator": surrenders,

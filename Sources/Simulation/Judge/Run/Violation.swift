@@ -34,6 +34,7 @@ package enum Property: String, CaseIterable, Sendable {
     case falseMessage = "false-message"
     case falsePast = "false-past"
     case falsePulse = "false-pulse"
+    case falseRegister = "false-register"
     case cancelIgnored = "cancel-ignored"
     case checkpointLost = "checkpoint-lost"
     case startedWhilePaused = "started-while-paused"
@@ -110,6 +111,7 @@ package enum Property: String, CaseIterable, Sendable {
         case .falseCallback: "the end of a task is told twice, or never, or another one is told"
         case .falsePast: "a node tells of an earlier time what cannot have been so then"
         case .falsePulse: "who watches the cluster is told what cannot be"
+        case .falseRegister: "the history counts more than has happened, or the register tells another outcome"
         case .falseMessage:
             "a message has other tasks than its topic has subscriptions, or one that shares another one's fate"
         case .falseParent: "a task was told another end of one that it waited for"

@@ -1,0 +1,16 @@
+import ApusPrimitives
+import ApusService
+import Testing
+
+@testable import ApusNodeCore
+
+@Suite struct TypeSeriesTests {
+    @Test(arguments: [0, 1]) func typesBeyondTheFirstAreTogether(excess: Int) {
+        var types = TypeSeries()
+        for number in 0..<Limits.typesWithMetrics + excess { types.add(.failed, run: .seconds(1), of: "t\(number)") }
+        let (attempts, runs) = (types.metrics[0].series, types.metrics[1].series)
+        #expect(runs.count == Limits.typesWithMetrics + 1)
+        let other = attempts.first { $0.labels.map(\.value) == ["other", "failed"] }
+        #expect(other?.value == .number(Double(excess)))
+    }
+}
