@@ -44,6 +44,11 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case tokenless = 70
     case keys = 71
     case mending = 72
+    case sheets = 73
+    case sums = 74
+    case ended = 75
+    case hidden = 76
+    case sheetPart = 69
     case errors = 79
     case retried = 80
 

@@ -10,7 +10,7 @@ extension NodeService {
         var figures = await actors.queue.figures()
         figures.waiting = figures.waiting.marking(await unserved(among: figures.waiting.presumedServed))
         return byQueue(figures) + ofTasks(figures) + ofCluster(figures) + ofNode(figures) + ofTables(figures)
-            + ProcessFigures.metrics
+            + (await node.loop.run { [node] in node.past.types }).metrics + ProcessFigures.metrics
     }
 
     private func ofTables(_ figures: NodeFigures) -> [Metric] {
