@@ -4,11 +4,53 @@ import Testing
 extension ProcessTests {
     /// What the documents say of the repository itself.
     @Suite struct DocumentedLayout {
-        @Test(arguments: Manual.pages) func linksLeadToFiles(_ name: String) throws {
+        @Test(arguments: Manual.pages) func linksLeadToFilesAndHeadings(_ name: String) throws {
             let page = Manual.project.appending(path: name)
-            for match in try Manual.text(of: name).matches(of: /\]\(([^):#]+)(#[^)]*)?\)/) {
-                let target = page.deletingLastPathComponent().appending(path: String(match.output.1))
-                #expect(FileManager.default.fileExists(atPath: target.path), "\(name) leads to \(match.output.1)")
+            for match in try prose(of: page).matches(of: /\]\(([^):#]*)(?:#([^)]*))?\)/) {
+                let (link, file, heading) = match.output
+                let target = file.isEmpty ? page : page.deletingLastPathComponent().appending(path: String(file))
+                guard FileManager.default.fileExists(atPath: target.path) else {
+                    Issue.record("\(name): there is no file for \(link)")
+                    continue
+                }
+                guard let heading else { continue }
+                let isThere = try anchors(of: target).contains(String(heading))
+                #expect(isThere, "\(name): there is no heading for \(link)")
+            }
+        }
+
+        @Test func bothListsHaveAllPagesInOneOrder() throws {
+            func pages(in name: String, below heading: String) throws -> [String] {
+                let list = try #require(try Manual.text(of: name).split(separator: heading).last)
+                return list.matches(of: /(\w+\.md)\)/).map { String($0.output.1) }
+            }
+            let order =
+                try ["Apus.md"] + pages(in: "Sources/Apus/Documentation.docc/Apus.md", below: "\n## Topics\n")
+            #expect(try pages(in: "README.md", below: "\n## Manual\n") == order)
+            #expect(order.sorted() == Manual.pages.dropFirst().map { URL(filePath: $0).lastPathComponent })
+        }
+
+        @Test func theFiguresOfTheReadmeWereMeasured() throws {
+            func figures(in text: some StringProtocol) -> Set<String> {
+                Set(String(text).matches(of: /\d+[.,]\d+/).map { String($0.output) })
+            }
+            let paragraphs = try Manual.text(of: "README.md").split(separator: "\n\n")
+            let shown = figures(in: try #require(paragraphs.first { $0.hasPrefix("| what | figure |") }))
+            let measured = figures(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
+            #expect(!shown.isEmpty)
+            #expect(shown.subtracting(measured).isEmpty)
+        }
+
+        /// A page without its blocks of code, whose comments look like headings.
+        private func prose(of page: URL) throws -> String {
+            let parts = try String(contentsOf: page, encoding: .utf8).components(separatedBy: "\n```")
+            return stride(from: 0, to: parts.count, by: 2).map { parts[$0] }.joined()
+        }
+
+        /// What GitHub calls the headings of a page in links.
+        private func anchors(of page: URL) throws -> [String] {
+            try prose(of: page).matches(of: /(?m)^#+ (.+)$/).map { match in
+                match.output.1.lowercased().replacing(" ", with: "-").filter { $0.isLetter || $0.isNumber || $0 == "-" }
             }
         }
 

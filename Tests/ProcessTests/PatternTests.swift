@@ -6,7 +6,7 @@ import Testing
 @testable import ApusCommand
 
 extension ProcessTests {
-    /// The Swift examples of the page "Patterns". They stand here as they stand there.
+    /// Common uses of the library, in memory and with real nodes. One of them is an example of the page "Swift".
     @Suite struct Patterns {
         // Work queue
 
@@ -156,14 +156,15 @@ extension ProcessTests {
             }
         }
 
-        @Test func theExamplesOfThePageAreThese() throws {
+        @Test func theExampleOfThePageIsAmongThese() throws {
             func lines(_ text: some StringProtocol) -> [String] {
                 text.split(separator: "\n").map { $0.trimmingCharacters(in: .whitespaces) }.filter { !$0.isEmpty }
             }
             let here = Set(lines(try String(contentsOfFile: #filePath, encoding: .utf8)))
-            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Patterns.md")
-            let examples = page.matches(of: /```swift\n([^`]+)```/).flatMap { lines($0.output.1) }
-            #expect(examples.count > 40)
+            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
+            let section = try #require(page.split(separator: "\n## ").first { $0.hasPrefix("Fan out and gather") })
+            let examples = section.matches(of: /```swift\n([^`]+)```/).flatMap { lines($0.output.1) }
+            #expect(!examples.isEmpty)
             #expect(examples.filter { !here.contains($0) } == [])
         }
 
