@@ -10,6 +10,8 @@ import Testing
 @testable import ApusHTTPAPI
 
 /// Answers that clients know: the files of `Golden` have them byte for byte.
+///
+/// With `APUS_RECORD=1` the files are written anew: read their diff, which may only add.
 @Suite struct GoldenTests {
     private let api = Routes()
 
@@ -67,6 +69,9 @@ import Testing
 
     private func expect(_ answer: some Collection<UInt8>, _ name: String) throws {
         let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "Golden")
+        if ProcessInfo.processInfo.environment["APUS_RECORD"] == "1" {
+            try Data(Array(answer) + [10]).write(to: folder.appending(path: name))
+        }
         let golden = String(decoding: try Data(contentsOf: folder.appending(path: name)), as: UTF8.self)
         #expect(String(decoding: answer, as: UTF8.self) + "\n" == golden)
     }

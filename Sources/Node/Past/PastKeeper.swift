@@ -92,7 +92,7 @@ final class PastKeeper: @unchecked Sendable {
                 for entry in entries { add(entry.event, to: &news.lines, task) }
             }
             if !facts.isEmpty || !news.lines.isEmpty { uncommitted[ledger, default: []].append(news) }
-        case .copyEnds(let ledger, _, _, _), .dropped(let ledger): uncommitted[ledger] = nil
+        case .copyEnds(let ledger, _, _, _, _), .dropped(let ledger): uncommitted[ledger] = nil
         case .entries, .seen, .copyBegins, .copyTail, .copyRecords, .copyKeys, .opened: break
         }
     }

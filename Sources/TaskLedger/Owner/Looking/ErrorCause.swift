@@ -34,7 +34,9 @@ public struct ErrorCause: Hashable, Sendable {
         var lines = failure.message.utf8.split(separator: 10, omittingEmptySubsequences: false).map {
             Substring($0.last == 13 ? $0.dropLast() : $0)
         }
-        if lines[0].hasPrefix("  + Exception Group Traceback") { lines = ["Traceback ("] + lines.compactMap(Self.unboxed) }
+        if lines[0].hasPrefix("  + Exception Group Traceback") {
+            lines = ["Traceback ("] + lines.compactMap(Self.unboxed)
+        }
         guard let start = lines.firstIndex(where: { !$0.isEmpty }) else { return }
         var line = lines[start]
         // An exception without a text has no first line.
@@ -46,7 +48,9 @@ public struct ErrorCause: Hashable, Sendable {
         {
             line = lines[last...].first { !$0.isEmpty && !$0.hasPrefix(" ") } ?? ""
             let frames = lines.reversed().lazy.filter { $0.hasPrefix(Self.frame) }
-            place = frames.filter { !Self.isOfPackage($0) }.compactMap(Self.python).first ?? frames.first.flatMap(Self.python)
+            place =
+                frames.filter { !Self.isOfPackage($0) }.compactMap(Self.python).first
+                ?? frames.first.flatMap(Self.python)
             trace = failure.message
         } else {
             let frames = lines[start...].dropFirst().lazy.filter { $0.hasPrefix("    at ") }
