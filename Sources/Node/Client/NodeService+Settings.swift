@@ -41,6 +41,13 @@ extension NodeService {
         return nil
     }
 
+    /// Nodes of the first release never answer a question that they cannot read, and log a warning. So they are not asked.
+    func speaks(_ vocabulary: UInt64, _ name: NodeName) async -> Bool {
+        guard name != node.name else { return true }
+        let answer = await node.call(.status, (), at: name, within: Limits.vocabularyPatience)
+        return node.value(of: answer, at: .question, "\(name) is missing from a report")?.vocabulary ?? 0 >= vocabulary
+    }
+
     /// Waits until nobody goes by an earlier view.
     private func isInForce(_ view: View) async -> Bool {
         let began = node.now
@@ -64,9 +71,10 @@ extension NodeService {
 }
 
 extension Limits {
-    /// Which settings a node can read beyond those of its first versions: all up to this number.
-    static let vocabulary = vocabularyOfTokens
+    /// Which settings and questions a node can read beyond those of its first versions: all up to this number.
+    static let vocabulary = vocabularyOfStandings
     static let vocabularyOfApps: UInt64 = 1
     static let vocabularyOfTokens: UInt64 = 2
+    static let vocabularyOfStandings: UInt64 = 3
     fileprivate static let vocabularyPatience = Duration.seconds(2)
 }
