@@ -1,3 +1,4 @@
+public import ApusPast
 public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
@@ -38,6 +39,10 @@ public protocol ClusterService: Sendable {
     func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome
     /// The dead letters that fit, by what they have in common.
     func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview
+    /// Errors by their cause, of a queue or a type if the query names one.
+    func errors(_ query: TaskQuery) async -> ErrorOverview
+    func outcome(of retry: RetryID) async -> RetryOutcome
+    func troubles() async -> TroubleReport
     /// What has happened to a task, and why it does not run.
     func story(of id: TaskID) async throws(Untold) -> TaskStory
 
@@ -83,6 +88,8 @@ public protocol ClusterService: Sendable {
     func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension
     /// A workflow with the state of all its tasks.
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot
+    /// How far these workflows are. Those whose owners do not tell are left out.
+    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding]
 
     /// Gives tasks to a worker: a program outside of the cluster that runs them.
     func lease(_ request: LeaseRequest) async -> LeaseAnswer
@@ -123,6 +130,10 @@ public protocol ClusterService: Sendable {
     func pulse() async -> ClusterPulse
     /// - Parameter seconds: at most `Limits.moments`.
     func history(seconds: Int) async -> ClusterHistory
+    /// - Parameter query: of `Limits.pastSteps` steps at most.
+    func past(_ query: PastQuery) async -> PastReport
+    /// A page of the register.
+    func ended(_ query: EndedQuery) async -> EndedReport
     /// Where members answer clients, also those that are gone: a page of any of them may ask this one.
     func clientAddresses() async -> [Address]
     /// What this node tells of itself alone.
@@ -301,6 +312,8 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var progress: TaskProgress?
     /// What the last attempt that said so has left for the next one: JSON; empty: nothing.
     public var checkpoint: [UInt8]
+    /// Only in lists; nil: it does not wait, or its owner is of an earlier version.
+    public var waiting: WaitReason?
 
     public init(
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,
@@ -379,6 +392,19 @@ public struct TaskQuery: Sendable, Hashable {
     public var since: Timestamp?
     /// How many tasks each owner looks at; nil: all.
     public var budget: Int?
+    /// Only tasks that have this somewhere: see `TextSearch`.
+    public var text: String?
+    /// Of workflows: only messages of topics, or none of these; nil: both.
+    public var isOfMessages: Bool?
+    /// `text` is looked for in payloads, too.
+    public var readsPayloads = false
+    /// Only these; none: any.
+    public var ids: [TaskID] = []
+    public var waiting: WaitReason?
+    /// Only the tasks of this workflow.
+    public var workflow: TaskID?
+    /// Only tasks whose last error is of this group.
+    public var group: ErrorGroupID?
 
     public init(
         statuses: Set<TaskStatus> = [], queue: String? = nil, taskType: String? = nil, age: Duration? = nil,

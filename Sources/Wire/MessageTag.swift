@@ -27,6 +27,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case parents = 24
     case workflow = 25
     case extend = 26
+    case standings = 77
     case claim = 30
     case schedules = 31
     case keep = 48
@@ -43,6 +44,13 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case tokenless = 70
     case keys = 71
     case mending = 72
+    case sheets = 73
+    case sums = 74
+    case ended = 75
+    case hidden = 76
+    case sheetPart = 69
+    case errors = 79
+    case retried = 80
 
     // Messages without an answer.
     /// Also as a request, where no link is: answered by an empty frame.

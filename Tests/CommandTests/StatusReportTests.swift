@@ -125,7 +125,7 @@ struct StatusReportTests {
         let none = lines(StatusReport(cluster: try document(), local: nil, now: Self.now))
         #expect(!none.contains { $0.hasPrefix("dead letters") })
         let some = lines(StatusReport(cluster: try document(letters: 12), local: nil, now: Self.now))
-        #expect(some.contains("dead letters: 12, 2.0 kB, the oldest 2 h old, 6 dropped: `apus dlq list`"))
+        #expect(some.contains("dead letters: 12, 2.0 kB, the oldest 2 h old, 6 dropped: `apus dlq`"))
         #expect(some.contains("3 results were given up before their time: there were too many to be kept"))
     }
 

@@ -1,3 +1,4 @@
+import ApusPast
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -21,6 +22,7 @@ final class FakeService: ClusterService {
         var recall = CancelAllOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
         var drafts: [WorkflowDraft] = []
         var workflow: Result<WorkflowSnapshot, Untold> = .failure(.unknown)
+        var standings: [TaskID: WorkflowStanding] = [:]
         var workflowSubmission: WorkflowSubmission?
         var workflowExtension: WorkflowExtension?
         var sweep = DeadLetterChangeOutcome(done: 3, left: 1, missing: [])
@@ -37,6 +39,8 @@ final class FakeService: ClusterService {
         var report = Samples.cluster
         var keys = KeyReport(isRequired: false, members: [.init(name: Samples.cluster.answeredBy, keys: ["a1b2c3d4"])])
         var pulse = Samples.pulse
+        var past = PastReport()
+        var ended = EndedReport()
         var history = ClusterHistory(nodes: [:], missing: [])
         var isLive = true
         var unreadiness: String?
@@ -83,6 +87,8 @@ final class FakeService: ClusterService {
     var submitted: [TaskSpec] { update { $0.submitted } }
 
     func pulse() async -> ClusterPulse { update { $0.pulse } }
+    func past(_ query: PastQuery) async -> PastReport { update { $0.past } }
+    func ended(_ query: EndedQuery) async -> EndedReport { update { $0.ended } }
     func history(seconds: Int) async -> ClusterHistory { update { $0.history } }
     func clientAddresses() async -> [Address] { update { $0.pulse.members.map(\.http) } }
 
@@ -187,6 +193,7 @@ final class FakeService: ClusterService {
     }
 
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot { try update { $0.workflow }.get() }
+    func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding] { update { $0.standings } }
 
     func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup {
         if let detached = update({ $0.tasks[id]?.detached }), await !hasRoom(Int(detached.byteCount)) {
@@ -260,6 +267,14 @@ final class FakeService: ClusterService {
         update { $0.queries.append(query) }
         return Samples.letterGroups
     }
+
+    func errors(_ query: TaskQuery) async -> ErrorOverview {
+        update { $0.queries.append(query) }
+        return ErrorOverview(groups: ErrorGroups(), at: Samples.time, missing: [])
+    }
+
+    func outcome(of retry: RetryID) async -> RetryOutcome { RetryOutcome(id: retry, counts: TaskCounts(), missing: []) }
+    func troubles() async -> TroubleReport { TroubleReport(troubles: [Trouble(.cluster, .cluster, "a")], missing: []) }
 
     func task(_ id: TaskID, at time: Timestamp) async throws(Untold) -> EarlierLookup {
         try update { $0.earlier[time] ?? .failure(.unknown) }.get()

@@ -95,6 +95,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
                 .replacing("{schedule}", with: "nightly").replacing("{lease}", with: Samples.lease.description)
                 .replacing("{type}", with: "resize").replacing("{node}", with: "node-2")
                 .replacing("{file}", with: "app.js").replacing("{app}", with: "shop")
+                .replacing("{retry}", with: "5f3a-37")
                 .replacing("{name}", with: name == "post" ? "mailer" : "operator")
             let method = try #require(HTTPRequest.Method(rawValue: name.uppercased()))
             // A purged task is answered without the task.

@@ -29,6 +29,7 @@ enum CallTable {
         // Tasks and their owners.
         Row(.lookup), Row(.list), Row(.groups), Row(.inspect), Row(.cancel), Row(.recall), Row(.wish), Row(.sweep),
         Row(.forward), Row(.keyed), Row(.extend), Row(.workflow), Row(.parents), Row(.parentsEnded),
+        Row(.errors), Row(.retried), Row(.standings),
         // Owners, and those who run their tasks.
         Row(.grant), Row(.holds), Row(.claim), Row(.steal), Row(.began), Row(.report), Row(.settled), Row(.noted),
         Row(.serves),
@@ -37,6 +38,8 @@ enum CallTable {
         Row(.visit), Row(.finish), Row(.note), Row(.expect), Row(.ready), Row(.types),
         // Large results.
         Row(.keep), Row(.read), Row(.scrub), Row(.needed), Row(.doubt), Row(.mending),
+        // The past.
+        Row(.sheets), Row(.sheetPart), Row(.sums), Row(.ended), Row(.hidden),
         // The cluster.
         Row(.status), Row(.order), Row(.schedules), Row(.pushPull), Row(.permit), Row(.installed), Row(.evidence),
         Row(.view), Row(.pulse), Row(.moments), Row(.detour), Row(.tokenless), Row(.keys),

@@ -16,8 +16,10 @@ extension OwnedQueue {
 
     func carryOut(_ wish: TaskChangeRequest, _ reply: @escaping @Sendable (TaskChangeReply) -> Void) {
         let number = commits.newRequest()
+        setPurging(wish.wish == .purge)
         let decision = owner.carryOut(
             wish.wish, for: wish.task, request: number, at: node.now, timestamp: node.timestamp)
+        setPurging(false)
         #if PLANTED_BUGS
         if PlantedBug.isActive(.changeToldBeforeCommit), decision == .done {
             reply(TaskChangeReply(decision: .done, record: owner.task(wish.task)))
@@ -40,24 +42,5 @@ extension OwnedQueue {
         let letters = owner.letters
         return NodeStatus.Letters(
             count: UInt64(letters.count), bytes: UInt64(letters.cost), oldest: letters.oldest, dropped: letters.dropped)
-    }
-}
-
-extension ListRequest {
-    func fits(_ record: TaskRecord, at now: Timestamp) -> Bool {
-        guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
-            queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,
-            schedule == nil || record.spec.firing?.schedule == schedule
-        else { return false }
-        if let age {
-            guard let end = record.finishedAt, now.milliseconds - end.milliseconds >= age.milliseconds else {
-                return false
-            }
-        }
-        guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
-        guard let error else { return true }
-        guard let failure = record.failure else { return false }
-        return failure.type == error || failure.message.contains(error)
-            || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error
     }
 }
