@@ -10,14 +10,12 @@ extension NodeService {
         var standings = await together(owned.keys.sorted()) { [self] owner in
             await ask(owner, about: (owned[owner] ?? []).map(\.id))
         }.flatMap(\.self)
-        let own = actors.slots.taskTypes
-        // All nodes are asked for that, and most lists do without.
-        let isInDoubt = standings.contains { $0.holds.contains { $0.reason == .free && !own.contains($0.taskType) } }
-        let known = isInDoubt ? await workforce() : nil
+        let kinds = standings.flatMap(\.holds).filter { $0.reason == .free }.map(\.kind)
+        let unserved = await unserved(among: Set(kinds))
         for index in standings.indices {
             standings[index].holds =
                 standings[index].holds.map { hold in
-                    guard hold.reason == .free, !isServed(hold, by: known) else { return hold }
+                    guard hold.reason == .free, unserved.contains(hold.kind) else { return hold }
                     return WorkflowHold(
                         .unserved, task: hold.task, name: hold.name, taskType: hold.taskType, queue: hold.queue,
                         text: "nobody serves its type \(hold.taskType) in the queue \(hold.queue)")
@@ -40,19 +38,8 @@ extension NodeService {
         }
         return standings
     }
+}
 
-    /// - Parameter known: nil: this node has a handler for the type.
-    private func isServed(_ hold: WorkflowHold, by known: Workforce?) -> Bool {
-        let (type, queue) = (hold.taskType, hold.queue)
-        let hasHandler = known?.nodes.contains { $0.taskTypes.contains(type) } ?? true
-        if hasHandler { return node.queuesOfNodes?.contains(queue) != false }
-        if settings?.type(type).endpoint != nil { return true }
-        // Of a worker with more types or queues only some are known.
-        func mayHave(_ name: String, _ names: [String]) -> Bool {
-            names.contains(name) || names.count == Limits.toldTypes
-        }
-        return (known?.workers ?? []).contains {
-            $0.state == .alive && mayHave(type, $0.taskTypes) && ($0.queues.isEmpty || mayHave(queue, $0.queues))
-        }
-    }
+extension WorkflowHold {
+    fileprivate var kind: TaskKind { TaskKind(queue: queue, type: taskType) }
 }

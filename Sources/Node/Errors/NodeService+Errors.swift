@@ -27,7 +27,10 @@ extension NodeService {
         // Open breakers and handlers that hang have lines of their own.
         let told = Set(breakers(all) + WorkerTrouble.hanging(notes(all).map(\.0)))
         facts.warnings = await cluster(all).warnings.filter { !told.contains($0) }
-        for type in facts.types.filter({ $0.isFailing || !$0.breakers.isEmpty }).prefix(Limits.explainedTypes) {
+        let failing = facts.types.filter { $0.isFailing || !$0.breakers.isEmpty }
+        // A node of an earlier version never answers about errors, and `status` waits for this.
+        let isAnswered = all.answers.values.allSatisfy { $0.waiting != nil }
+        for type in failing.prefix(isAnswered ? Limits.explainedTypes : 0) {
             facts.errors += await errors(TaskQuery(taskType: type.name)).groups.groups
         }
         return TroubleReport(troubles: facts.troubles, missing: all.missing)
