@@ -11,7 +11,8 @@ import Testing
         var mutator = Mutator(values.map(\.packed))
         let accepted = try await mutator.run(300) { bytes in
             guard let value = try? Value(packed: bytes) else { return false }
-            #expect(try Value(packed: value.packed).packed == value.packed)
+            let again = try Value(packed: value.packed)
+            #expect(again.packed == value.packed)
             return true
         }
         #expect(accepted > 0 && accepted < Mutator.rounds(300), "\(Value.self)")
@@ -44,7 +45,8 @@ import Testing
         var task = EndedTask(key, status: 4, taskType: "t", queue: "q")
         task.metadata = [.init(key: "k", value: "v")]
         let text = Blocks.block(of: task.packed).map { String(String(256 + Int($0), radix: 16).dropFirst()) }.joined()
-        #expect(text == "ffc0500127000000a71556142500ac0200000000000000010000000000000002040100000174017100000000000001016b0176")
+        let header = "ffc0500127000000a7155614"
+        #expect(text == header + "2500ac0200000000000000010000000000000002040100000174017100000000000001016b0176")
     }
 
     @Test(arguments: 0..<20 as Range<UInt64>) func damageLosesOnlyItsBlock(seed: UInt64) {

@@ -44,8 +44,9 @@ import Testing
         func check(_ change: (inout EndedQuery) -> Void, _ fits: (EndedTask) -> Bool) throws {
             var query = EndedQuery(limit: 10 + samples.number(below: 30))
             change(&query)
-            #expect(try all(query, in: folders, budget: seed % 2 == 0 ? 1 : .max) == tasks.filter(fits))
-            #expect(tasks.contains(where: fits))
+            let found = try all(query, in: folders, budget: seed % 2 == 0 ? 1 : .max)
+            let fitting = tasks.filter(fits)
+            #expect(found == fitting && !fitting.isEmpty)
         }
         func texts(_ task: EndedTask) -> [String] {
             [task.taskType, task.queue, task.worker, task.cause, task.orderingKey] + task.metadata.map(\.value)

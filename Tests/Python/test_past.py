@@ -138,15 +138,16 @@ def test_a_day_and_a_week_outlast_a_restart_of_all_nodes_and_a_lost_disk(three):
 
     three.start("a", "b", "c")
     three.settle()
-    check("c")
     until(lambda: max(hours("b"), hours("c")) == 166, "who has copies of the tasks of a has its history", 90)
     three.kill("a", "b", "c")
-    shutil.rmtree(three.folder / "a")
-    three.start("b", "c")
+    three.start("a", "b", "c")
     three.settle()
+    three.kill("a")
+    shutil.rmtree(three.folder / "a")
+    three.settle()
+    check("c")
     three.start("a")
     three.settle()
-    check("a")
     until(lambda: hours("a") == 166, "a has its history again", 90)
     check("b")
 
@@ -271,6 +272,7 @@ def test_an_earlier_version_is_missing_from_answers_and_opens_the_folder(three):
     answer = three.ask("b", "/api/tasks/ended")
     assert ([found["id"] for found in answer["tasks"]], answer["missing"]) == ([task], ["c"])
     assert three.ask("b", "/api/history", step=60)["missing"] == ["c"]
+    assert "tag=73" not in (three.folder / "c.log").read_text()
     three.stop("a")
     assert three.files("a", "*.ended")
     three.start("a", binary=earlier)

@@ -65,8 +65,9 @@ extension NodeService {
 
 extension Limits {
     /// Which settings a node can read beyond those of its first versions: all up to this number.
-    static let vocabulary = vocabularyOfTokens
+    static let vocabulary = vocabularyOfPast
     static let vocabularyOfApps: UInt64 = 1
     static let vocabularyOfTokens: UInt64 = 2
+    static let vocabularyOfPast: UInt64 = 3
     fileprivate static let vocabularyPatience = Duration.seconds(2)
 }

@@ -6,40 +6,59 @@ import ApusService
 extension NodeService {
     /// Asks what all nodes have, and then has each sheet added up by one of them.
     func past(_ query: PastQuery) async -> PastReport {
-        let (inventories, missing) = await callAll(.sheets, query, within: Limits.pastPatience)
+        let names = keepers
+        let inventories = await ask(.sheets, of: names.map { ($0, query) })
+        let shares = Inventory.shares(of: Dictionary(inventories) { first, _ in first }).sorted { $0.key < $1.key }
+        let answers = await ask(.sums, of: shares.map { ($0.key, PastShare(query, files: $0.value)) })
         var report = PastReport()
-        report.missing = missing
-        report.grafana = node.configuration.grafana
-        report.marks = PastMarks(inventories.values.flatMap(\.marks.all)).all.filter(query.covers)
-        let answers = await withTaskGroup(of: (NodeName, PastSums?).self) { [node] group in
-            for (name, files) in Inventory.shares(of: inventories).sorted(by: { $0.key < $1.key }) {
-                group.addTask {
-                    let share = PastShare(query, files: files)
-                    let answer = await node.call(.sums, share, at: name, within: Limits.pastPatience)
-                    return (name, node.value(of: answer, at: .question, "\(name) is missing from the history"))
-                }
-            }
-            return await group.reduce(into: [(NodeName, PastSums?)]()) { $0.append($1) }
-        }
-        for (name, sums) in answers.sorted(by: { $0.0 < $1.0 }) {
-            if let sums { report.sums.add(sums) } else { report.missing.append(name) }
-        }
-        report.missing = Set(report.missing).sorted()
+        for (_, sums) in answers { report.sums.add(sums) }
+        report.marks = PastMarks(inventories.flatMap(\.1.marks.all)).all.filter(query.covers)
         // In its first minute a cluster has written no row yet.
-        report.knownSince = (inventories.values.compactMap(\.knownSince) + [PastStep.minute.begin(of: node.timestamp)])
-            .min()
+        report.knownSince = (inventories.compactMap(\.1.knownSince) + [PastStep.minute.begin(of: node.timestamp)]).min()
+        report.grafana = node.configuration.grafana
+        report.missing = Set(names).subtracting(answers.map(\.0)).sorted()
         return report
     }
 
     /// Asks all nodes for their lines, and then whether any hides one: the node that has it may have missed a purge.
     func ended(_ query: EndedQuery) async -> EndedReport {
-        let (pages, missing) = await callAll(.ended, query, within: Limits.pastPatience)
-        var page = EndedPage(merging: pages.sorted { $0.key < $1.key }.map(\.value), limit: query.limit)
-        guard !page.tasks.isEmpty else { return EndedReport(page: page, missing: missing) }
-        let found = HiddenRuns(page.tasks.map { .init($0.key.id, upTo: $0.run) })
-        let (answers, silent) = await callAll(.hidden, Hiding(runs: found), within: Limits.pastPatience)
-        let hidden = Set(answers.values.flatMap(\.entries).map(\.id))
-        page.tasks.removeAll { hidden.contains($0.key.id) }
-        return EndedReport(page: page, missing: Set(missing + silent).sorted())
+        let names = keepers
+        let pages = await ask(.ended, of: names.map { ($0, query) })
+        var page = EndedPage(merging: pages.map(\.1), limit: query.limit)
+        var answered = pages.map(\.0)
+        if !page.tasks.isEmpty {
+            let found = Hiding(runs: HiddenRuns(page.tasks.map { .init($0.key.id, upTo: $0.run) }))
+            let answers = await ask(.hidden, of: answered.map { ($0, found) })
+            let hidden = Set(answers.flatMap(\.1.entries).map(\.id))
+            page.tasks.removeAll { hidden.contains($0.key.id) }
+            answered = answers.map(\.0)
+        }
+        return EndedReport(page: page, missing: Set(names).subtracting(answered).sorted())
+    }
+
+    /// All who should answer, ascending.
+    private var keepers: [NodeName] {
+        Set([node.name] + Array(node.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).sorted()
+    }
+
+    /// - Returns: the answers that came, ascending by name.
+    private func ask<Request, Reply>(
+        _ call: Call<Request, Reply>, of requests: [(NodeName, Request)]
+    ) async -> [(NodeName, Reply)] {
+        await withTaskGroup(of: (NodeName, Reply)?.self) { [node] group in
+            for (name, request) in requests {
+                group.addTask {
+                    let canAsk: Bool = await node.told { node.past.canAsk(name, $0) }
+                    guard canAsk else { return nil }
+                    let answer = await node.call(call, request, at: name, within: Limits.pastPatience)
+                    let reply = node.value(
+                        of: answer, at: .question, "\(name) is missing from an answer about the past")
+                    return reply.map { (name, $0) }
+                }
+            }
+            var answers: [(NodeName, Reply)] = []
+            for await case let answer? in group { answers.append(answer) }
+            return answers.sorted { $0.0 < $1.0 }
+        }
     }
 }

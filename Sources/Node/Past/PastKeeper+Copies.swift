@@ -16,8 +16,22 @@ extension PastKeeper {
         fileprivate var isUnderWay = false
         /// Processes that were asked once.
         fileprivate var met: Set<NodeID> = []  // Bound: members.
-        /// Processes of a version without a history: each question is a warning in their log.
-        fileprivate var refusing: Set<NodeID> = []  // Bound: members.
+        /// Whether processes are of a version that keeps a past.
+        fileprivate var keepers: [NodeID: Bool] = [:]  // Bound: members.
+    }
+
+    /// Whether a node can be asked about the past now. An earlier version would not even refuse, and the asker would wait.
+    func canAsk(_ name: NodeName, _ done: @escaping @Sendable (Bool) -> Void) {
+        guard name != node.name else { return done(true) }
+        guard let peer = node.peers[name], node.isReachable(peer) else { return done(false) }
+        if let isKeeper = copying.keepers[peer] { return done(isKeeper) }
+        node.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
+            // Dropped: a node that does not answer is asked again, and others tell of its absence.
+            if case .success(let status) = result {
+                copying.keepers[peer] = status.vocabulary >= Limits.vocabularyOfPast
+            }
+            done(copying.keepers[peer] ?? false)
+        }
     }
 
     func copySoon() {
@@ -28,9 +42,9 @@ extension PastKeeper {
             copying.isDue = false
             let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
             copying.met.formIntersection(members)
-            copying.refusing.formIntersection(members)
+            copying.keepers = copying.keepers.filter { members.contains($0.key) }
             let shared = node.view?.ledgers.filter { $0.isHeld(by: node.name) } ?? []
-            let asked = members.subtracting(copying.refusing).filter { member in
+            let asked = members.filter { member in
                 !copying.met.contains(member) || shared.contains { $0.isHeld(by: member.name) }
             }
             ask(asked.sorted()[...])
@@ -45,12 +59,13 @@ extension PastKeeper {
             return
         }
         let next: @Sendable () -> Void = { [self] in ask(peers.dropFirst()) }
+        canAsk(peer.name) { [self] in if $0 { compare(with: peer, then: next) } else { next() } }
+    }
+
+    private func compare(with peer: NodeID, then next: @escaping @Sendable () -> Void) {
         let now = node.timestamp
         let week = PastQuery(from: now - .seconds(3600 * (Limits.hoursOfQuarters - 1)), until: now, step: .hour)
         node.call(.sheets, week, at: peer, within: Limits.pastPatience) { [self] result in
-            if case .failure(.refused(let objection)) = result, objection.reason.contains("message tag") {
-                copying.refusing.insert(peer)
-            }
             // Dropped: a node that does not answer is asked again within a minute, and others tell of its absence.
             guard case .success(let inventory) = result else { return next() }
             copying.met.insert(peer)
@@ -91,9 +106,12 @@ extension PastKeeper {
 
     /// Best effort: an answer is hidden if any node hides it.
     func tellOthers(_ purged: HiddenRuns) {
-        for peer in node.peers.values.sorted() where !copying.refusing.contains(peer) {
-            node.call(.hidden, Hiding(runs: purged, isNews: true), at: peer, within: Limits.pastPatience) { _ in
-                // Dropped: this node hides the tasks in any case.
+        for peer in node.peers.values.sorted() {
+            canAsk(peer.name) { [node] isKeeper in
+                guard isKeeper else { return }
+                node.call(.hidden, Hiding(runs: purged, isNews: true), at: peer, within: Limits.pastPatience) { _ in
+                    // Dropped: this node hides the tasks in any case.
+                }
             }
         }
     }

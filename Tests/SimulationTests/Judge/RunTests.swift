@@ -41,6 +41,17 @@ struct RunTests {
         #expect(!report.lastEvents.isEmpty)
     }
 
+    @Test
+    func thePastIsJudgedAfterDisksWereLost() throws {
+        let only = PlanOption.all.filter { option in FaultKind.allCases.contains { $0.rawValue == option.name } }
+            .map { "\($0.name)=\($0.name == "disk-loss" ? 10 : 0)" }
+        let report = try Self.run(
+            seed: 5, only + ["seconds=60", "nodes=3", "copies=2", "intensity=200", "beyond=0", "load=60", "brief=40"])
+        #expect(report.failure == nil, "\(report.failure.map { "\($0)" } ?? "")")
+        #expect(report.faults["disk-loss"] ?? 0 > 0)
+        #expect(report.counts["lines of the register"] ?? 0 > 0 && report.counts["completed in the history"] ?? 0 > 0)
+    }
+
     /// With one copy of each task there is none to spare.
     @Test
     func theLastCopyIsSpared() throws {
