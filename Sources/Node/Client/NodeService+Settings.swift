@@ -72,9 +72,10 @@ extension NodeService {
 
 extension Limits {
     /// Which settings and questions a node can read beyond those of its first versions: all up to this number.
-    static let vocabulary = vocabularyOfStandings
+    static let vocabulary = vocabularyOfPast
     static let vocabularyOfApps: UInt64 = 1
     static let vocabularyOfTokens: UInt64 = 2
-    static let vocabularyOfStandings: UInt64 = 3
+    /// The questions about the past, errors and the steps of workflows.
+    static let vocabularyOfPast: UInt64 = 3
     fileprivate static let vocabularyPatience = Duration.seconds(2)
 }
