@@ -21,8 +21,8 @@ static const unsigned char card_js[] = {
 static const unsigned char dom_js[] = {
 #embed "page/dom.js"
 };
-static const unsigned char failed_js[] = {
-#embed "page/failed.js"
+static const unsigned char errors_js[] = {
+#embed "page/errors.js"
 };
 static const unsigned char format_js[] = {
 #embed "page/format.js"
@@ -60,6 +60,9 @@ static const unsigned char pages_css[] = {
 static const unsigned char parts_js[] = {
 #embed "page/parts.js"
 };
+static const unsigned char past_js[] = {
+#embed "page/past.js"
+};
 static const unsigned char plans_js[] = {
 #embed "page/plans.js"
 };
@@ -71,6 +74,9 @@ static const unsigned char queues_js[] = {
 };
 static const unsigned char rows_js[] = {
 #embed "page/rows.js"
+};
+static const unsigned char sources_js[] = {
+#embed "page/sources.js"
 };
 static const unsigned char stage_js[] = {
 #embed "page/stage.js"
@@ -96,8 +102,17 @@ static const unsigned char task_js[] = {
 static const unsigned char tasks_js[] = {
 #embed "page/tasks.js"
 };
+static const unsigned char troubles_js[] = {
+#embed "page/troubles.js"
+};
+static const unsigned char types_js[] = {
+#embed "page/types.js"
+};
 static const unsigned char workers_js[] = {
 #embed "page/workers.js"
+};
+static const unsigned char workflows_js[] = {
+#embed "page/workflows.js"
 };
 
 static const struct dashboard_file files[] = {
@@ -106,7 +121,7 @@ static const struct dashboard_file files[] = {
     {"app.js", app_js, sizeof app_js},
     {"card.js", card_js, sizeof card_js},
     {"dom.js", dom_js, sizeof dom_js},
-    {"failed.js", failed_js, sizeof failed_js},
+    {"errors.js", errors_js, sizeof errors_js},
     {"format.js", format_js, sizeof format_js},
     {"graph.js", graph_js, sizeof graph_js},
     {"header.js", header_js, sizeof header_js},
@@ -119,10 +134,12 @@ static const struct dashboard_file files[] = {
     {"now.js", now_js, sizeof now_js},
     {"pages.css", pages_css, sizeof pages_css},
     {"parts.js", parts_js, sizeof parts_js},
+    {"past.js", past_js, sizeof past_js},
     {"plans.js", plans_js, sizeof plans_js},
     {"plot.js", plot_js, sizeof plot_js},
     {"queues.js", queues_js, sizeof queues_js},
     {"rows.js", rows_js, sizeof rows_js},
+    {"sources.js", sources_js, sizeof sources_js},
     {"stage.js", stage_js, sizeof stage_js},
     {"state.js", state_js, sizeof state_js},
     {"story.js", story_js, sizeof story_js},
@@ -131,7 +148,10 @@ static const struct dashboard_file files[] = {
     {"submit.js", submit_js, sizeof submit_js},
     {"task.js", task_js, sizeof task_js},
     {"tasks.js", tasks_js, sizeof tasks_js},
+    {"troubles.js", troubles_js, sizeof troubles_js},
+    {"types.js", types_js, sizeof types_js},
     {"workers.js", workers_js, sizeof workers_js},
+    {"workflows.js", workflows_js, sizeof workflows_js},
 };
 
 const struct dashboard_file *dashboard_file_at(size_t index) {

@@ -6,13 +6,16 @@ Needs pytest, selenium, chromium and chromium-driver. Nothing waits for a fixed 
 busy machine does not reach.
 """
 
+import contextlib
 import datetime
 import json
 import os
+import pathlib
 import re
 import shutil
 import signal
 import subprocess
+import sys
 import time
 import urllib.request
 
@@ -21,6 +24,7 @@ from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/release/apus"))
+HERE = pathlib.Path(__file__).parent
 
 
 def until(condition, what, seconds=30):
@@ -40,21 +44,22 @@ def moment(text):
 
 
 class Cluster:
-    def __init__(self, home, *options):
+    def __init__(self, home, *options, binary=BINARY):
         self.home = home
+        self.binary = binary
         self.environment = {**os.environ, "APUS_HOME": str(home)}
         told = self.run("up", "3", "--ports", "auto", "--slots", "4", *options)
         self.address = dict(re.findall(r"(node-\d+) (http://[\d.:]+)", told))
         assert len(self.address) == 3, told
 
     def run(self, *verb):
-        done = subprocess.run([BINARY, *verb], env=self.environment, capture_output=True, text=True, timeout=60, check=False)
+        done = subprocess.run([self.binary, *verb], env=self.environment, capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode == 0, f"{verb}: {done.stdout}{done.stderr}"
         return done.stdout
 
-    def ask(self, node, path, body=None, method=None):
+    def ask(self, node, path, body=None, method=None, headers=None):
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self.address[node] + path, data, {"Content-Type": "application/json"}, method=method)
+        request = urllib.request.Request(self.address[node] + path, data, {"Content-Type": "application/json", **(headers or {})}, method=method)
         with urllib.request.urlopen(request, timeout=30) as answer:
             return json.load(answer)
 
@@ -76,6 +81,24 @@ class Cluster:
             batch = [{"task_type": "sleep", "payload": {"seconds": seconds}}] * 5
             ids[node] += [result["id"] for result in self.ask(node, "/api/tasks/batch", batch)["results"]]
         return ids
+
+    @contextlib.contextmanager
+    def worker(self, name, version, *options, **environment):
+        """A real worker in Python, with the code of `shop.py`."""
+        environment |= {"PYTHONPATH": str(HERE.parents[1] / "Sources/Clients/python"), "APUS_URL": ",".join(self.address.values())}
+        command = [sys.executable, "-m", "apus", "worker", "shop", "--name", name, "--app", version, "--slots", "2", *options]
+        with subprocess.Popen(command, cwd=HERE, env=os.environ | environment, stderr=subprocess.DEVNULL, start_new_session=True) as process:
+            try:
+                until(lambda: any(w["name"].startswith(name) for w in self.ask("node-1", "/api/workers")["workers"]), f"{name} asks for tasks")
+                yield process
+            finally:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+
+    def submit(self, tasks):
+        """Returns their ids. No worker needs to have served their type."""
+        declared = {"Apus-Declared": tasks[0]["task_type"]}
+        return [result["id"] for result in self.ask("node-1", "/api/tasks/batch", tasks, headers=declared)["results"]]
 
     def failed(self, message, **more):
         task = self.ask("node-1", "/api/tasks?wait=20", {"task_type": "fail", "payload": {"message": message}, "max_retries": 0, **more})
@@ -106,6 +129,35 @@ class Page:
 
     def rows(self, selector="table.rows tbody tr"):
         return self.script("return [...document.querySelectorAll(arguments[0])].map(row => row.innerText.replace(/\\s+/g, ' '))", selector)
+
+    def row(self, *parts, seconds=30):
+        """Waits for a row that has all of these texts."""
+        with self.telling():
+            return until(lambda: next((row for row in self.rows() if all(part in row for part in parts)), None), f"a row with {parts}", seconds)[0]
+
+    def says(self, selector, words):
+        with self.telling():
+            until(lambda: words in " ".join(self.text(selector).split()), f"{selector} says {words}")
+
+    @contextlib.contextmanager
+    def telling(self):
+        try:
+            yield
+        except AssertionError as error:
+            raise AssertionError(f"{error}; the page has: {self.text('main')[:3000]}; {self.errors()}") from None
+
+    def click(self, words, within="main"):
+        """The first link or button that begins so, once it is there."""
+        script = """const found = [...document.querySelectorAll(`${arguments[1]} :is(a, button)`)].find(e => e.innerText.trim().startsWith(arguments[0]));
+            found?.click();
+            return Boolean(found)"""
+        with self.telling():
+            until(lambda: self.script(script, words, within), f"{within} has {words}")
+
+    def look(self, width, theme):
+        """As on another screen, until the test ends."""
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": False})
+        self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": theme}]})
 
     def watch(self, selector, pattern):
         """Lets the browser note when a text fits for the first time: asking it from here takes longer. Returns the question."""
@@ -170,4 +222,6 @@ def page(driver):
     driver.get("about:blank")
     for kind in ("browser", "performance"):
         driver.get_log(kind)
-    return Page(driver)
+    yield Page(driver)
+    driver.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
+    driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": []})

@@ -43,7 +43,7 @@ def test_marks_can_be_seen(theme):
 
 
 def test_the_page_is_small():
-    assert sum(file.stat().st_size for file in FILES) <= 160_000
+    assert sum(file.stat().st_size for file in FILES) <= 200_000
 
 
 def test_no_element_is_made_from_a_string():

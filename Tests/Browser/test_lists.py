@@ -17,6 +17,8 @@ def test_a_dead_letter_is_found_and_retried_by_keyboard(cluster, page):
     page.press("such customer", Keys.ENTER)
     until(lambda: len(page.rows()) == 2 and "billing" in page.rows()[1], "the filter leaves one")
     page.press(Keys.ESCAPE, "j")
+    assert "such customer" in page.focus(), "the error comes first"
+    page.press(Keys.TAB * 2)
     assert page.focus() == "fail"
     page.press("r")
     until(lambda: "retried" in [e["event"] for e in cluster.ask("node-1", f"/api/tasks/{id}/events")["events"]], "r retries it")

@@ -57,8 +57,12 @@ def test_the_card_tells_all_phases_of_a_kill(mortal, page):
     page.open(mortal.address["node-1"])
     tasks = mortal.busy()["node-2"]
     until(lambda: re.fullmatch(r"[1-9]\d*\n[1-9]\d*\n[1-9]\d*", page.text(".lane .own b")), "each node owns tasks")
+    page.script("""window.early = [];
+        new MutationObserver(() => early.push(...[...document.querySelectorAll(".phases li:not(.told)")].map(e => e.textContent).filter(Boolean)))
+            .observe(document.body, {subtree: true, childList: true, characterData: true})""")
     killed = mortal.end("node-2")
     until(lambda: page.script(TOLD), "five phases are told")
+    assert page.script("return early") == [], "a screen reader would tell what the picture has not shown"
     told = page.text(".tale")
     shown, *times = [float(t) for t in re.findall(r"^(\d+\.\d\d) s$", told, re.MULTILINE)]
     assert len(times) == 5 and times == sorted(times) and shown in times[3:], told
@@ -71,6 +75,13 @@ def test_the_card_tells_all_phases_of_a_kill(mortal, page):
     until(lambda: page.find("[data-phase='6']"), "the tasks are worked off", 120)
     next(b for b in page.find(".tale header button") if b.text == "Show again").click()
     until(lambda: page.find("[data-phase='1']"), "it is shown again")
+    page.go("#nodes/node-2")
+    page.says(".panel", "It last had")
+    assert re.search(r"Its tasks are at.*\nnode-[13]\s+\d+", page.text(".panel"))
+    mortal.run("restart", "2")
+    page.says(".panel", "Is back")
+    page.go("#now")
+    page.says(".tale h2", "node-2 was gone, and is back")
     assert page.errors() == []
 
 

@@ -7,7 +7,7 @@ from conftest import until
 from selenium.webdriver.common.keys import Keys
 
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"
-PLACES = ("#now", "#tasks", "#failed", "#queues", "#queues/default", "#workflows", "#schedules", "#topics", "#nodes",
+PLACES = ("#now", "#tasks", "#failed", "#queues", "#queues/default", "#types", "#workflows", "#workers", "#schedules", "#topics", "#nodes",
           "#nodes/node-1", "#nodes?missing")
 CONTROLS = ("button", "link", "searchbox", "combobox", "textbox", "checkbox", "spinbutton", "menuitem")
 

@@ -25,7 +25,7 @@ import Testing
         #expect(try await api(.get, "/assets/none.js").problem().status == 404)
     }
 
-    @Test func itIsSmall() { #expect(PageFile.all.values.reduce(0) { $0 + $1.bytes.count } <= 160_000) }
+    @Test func itIsSmall() { #expect(PageFile.all.values.reduce(0) { $0 + $1.bytes.count } <= 200_000) }
 
     /// What users name and send gets into the page as text alone, and nothing is asked of anybody but the members.
     @Test func nothingOfItRunsWhatItIsGiven() throws {

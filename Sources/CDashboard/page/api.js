@@ -3,8 +3,12 @@
 // Where the page came from, with the path of a proxy.
 export const home = location.origin + location.pathname.replace(/\/[^/]*$/, "");
 
-// `left` ends reads from a node that is left.
-export const server = {base: home, name: null, members: [], left: new AbortController()};
+// `left` ends reads from a node that is left. `can`: what its `hello` names; until then all.
+export const server = {base: home, name: null, members: [], left: new AbortController(), can: "errors,max_age,past,search,troubles,waiting,workflows"};
+export const can = name => server.can.includes(name);
+
+// For each answer: how long the nodes worked for it, and when it was true, by `performance.now()`.
+export const timings = new WeakMap();
 
 // Whether this browser may ask a member itself: not by another scheme, nor another machine's loopback.
 const local = /localhost|\/127|::1/;
@@ -39,19 +43,23 @@ export class Problem extends Error {
 
 async function ask(base, method, path, query, body, signals, token) {
   if (pass.locked && !token) throw new Problem({title: "Not signed in", detail: "This cluster wants a token."});
-  const given = [...query instanceof URLSearchParams ? query : Object.entries(query ?? {})].filter(([, value]) => value || value === 0);
+  const given = Object.entries(query ?? {}).filter(([, value]) => value || value === 0);
   const search = String(new URLSearchParams(given)).replaceAll("+", "%20");
-  const response = await fetch((near(base) ? base : home) + address(path) + (search && `?${search}`), {
+  const begin = performance.now(), response = await fetch((near(base) ? base : home) + address(path) + (search && `?${search}`), {
     method, signal: AbortSignal.any(signals), headers: bearer(token),
     ...(body ?? null) !== null && {body: JSON.stringify(body), headers: {"Content-Type": "application/json", ...bearer()}},
   });
   const answer = response.headers.get("Content-Type")?.includes("json") ? await response.json() : await response.text();
+  const told = name => response.headers.get("Server-Timing")?.match(`${name};dur=([\\d.]+)`)?.[1];
+  if (typeof answer === "object") timings.set(answer, {work: Number(told("work") ?? performance.now() - begin), at: begin - (told("age") ?? 0)});
   if (response.ok) return answer;
+  // Behind a load balancer any request may meet an older node.
+  if (query?.max_age && JSON.stringify(answer).includes("?max_age")) return ask(base, method, path, {...query, max_age: null}, body, signals, token);
   if (answer.type === "/docs#unauthorized") pass.refused(answer.detail);
   throw new Problem(answer.title ? answer : {title: `Error ${response.status}`, detail: String(answer).slice(0, 200)});
 }
 
-export const address = path => Array.isArray(path) ? `/api/${path.map(encodeURIComponent).join("/")}` : path;
+const address = path => Array.isArray(path) ? `/api/${path.map(encodeURIComponent).join("/")}` : path;
 
 export async function get(path, query, token) {
   const tried = new Set();
@@ -67,7 +75,7 @@ export async function get(path, query, token) {
   }
 }
 
-export const all = async name => (await get([name]))[name];
+export const all = async (name, read = get) => (await read([name]))[name.replace("-", "_")] ?? [];
 
 // Sent once: after a lost answer nobody knows whether it was done.
 export async function send(method, path, body, query, {http = server.base, name = server.name} = {}) {

@@ -1,6 +1,6 @@
 // The card beside the stage: what happened, with the true times; and before that, what one can try.
 
-import {button, emit, h, home, live, minute, missing, nodes, now, number, on, plural, send, server, shell, show, toast} from "./kit.js";
+import {button, curl, emit, h, live, minute, missing, nodes, now, number, on, plural, send, server, shell, show, toast} from "./kit.js";
 import {stories, log, figures, replay, AGREED, OWNED, STARTED, ENDED} from "./story.js";
 
 const exact = s => missing(s) ? "" : `${s.toFixed(2)} s`;
@@ -12,6 +12,7 @@ function result({lost, again}) {
 
 function tale(story) {
   const {node, shown} = story, f = figures(story), {recovered, left, owners} = f, to = owners.join(" and ");
+  const back = story.over && shown === ENDED && live.members.some(m => m.name === node && m.ready);
   // A stopwatch: it shows the time of the phase that is told, and stops when work goes on.
   const time = story.takeovers.size ? [0, 0, f.agreed, f.owned, f.started ?? f.owned][Math.min(shown, STARTED)] : (performance.now() - story.arrived) / 1000;
   const phases = [
@@ -20,10 +21,10 @@ function tale(story) {
     [f.started, recovered > 0 && "work goes on", "goal"], [f.safe, (f.safe !== null || !story.over) && `every task is on ${live.cluster.view.copies} disks again`],
   ].sort(([a], [b]) => (a ?? Infinity) - (b ?? Infinity) || 0);
   return h("article", {key: "tale", "data-phase": shown, class: open ? "tale open" : "tale"},
-    h("header", h("h2", `${node} ${shown < AGREED ? "does not answer" : "is gone"}`), button(open ? "Less" : "What happened", () => { open = !open; emit("story"); }, "small what"),
+    h("header", h("h2", `${node} ${shown < AGREED ? "does not answer" : back ? "was gone, and is back" : "is gone"}`), button(open ? "Less" : "What happened", () => { open = !open; emit("story"); }, "small what"),
       story.over && shown === ENDED && button("Show again", () => replay(story), "small")),
     h("p.watch", h("strong.time", exact(time)), h("span", shown < STARTED ? "since it was last heard" : !recovered ? "later, another node had its place" : time === null ? "Work went on" : "later, work went on")),
-    h("ol.phases", phases.map(([at, words, kind = ""], i) => h("li", {class: i < shown ? `told ${kind}` : kind, hidden: !words}, h("span.at", exact(at)), h("span", words)))),
+    h("ol.phases", phases.map(([at, words, kind = ""], i) => h("li", {class: i < shown ? `told ${kind}` : kind, hidden: !words}, i < shown && [h("span.at", exact(at)), h("span", words)]))),
     recovered > 0 && left !== null && shown >= OWNED && h("div.progress", h("progress", {max: recovered, value: recovered - left}), `${number(recovered - left)} of ${number(recovered)} done`),
     h("p.end", shown >= STARTED && recovered > 0 && result(f)),
     h("p.second.small.slower", "Shown slower than it was. Times count from when the new owner last heard of the node."));
@@ -45,7 +46,7 @@ function trial(idle) {
   const dead = live.cluster.members.find(m => m.state === "dead")?.name, other = live.members.find(m => m.ready && m.name !== server.name)?.name;
   if (dead) return h("article.trial", {key: "back"}, h("h2", `Bring ${dead} back`), h("p", "It goes on with what is on its disk:"), shell("./cluster up"));
   return h("article", {key: "trial", class: idle ? "trial idle" : "trial"}, h("h2", idle ? "Nothing to do" : "Now end a node"), h("ol",
-    h("li", h("p", "Give the nodes something to do."), button("Run 300 sample tasks", sample, "primary"), idle && shell(`curl --json '{"task_type": "noop"}' ${home}/api/tasks`)),
+    h("li", h("p", "Give the nodes something to do."), button("Run 300 sample tasks", sample, "primary"), idle && shell(curl('{"task_type": "noop"}'))),
     h("li", h("p", "While they work, end one of them, and watch its tasks:"), shell(other ? `./cluster kill ${other.match(/\d+$/)?.[0] ?? other}` : "./cluster up 3"))));
 }
 

@@ -33,7 +33,7 @@ export function header(bar) {
   };
   function draw() {
     const [kind, sentence, trouble] = health(), gone = moved?.gone && performance.now() - moved.at < 12000 && live.members.find(m => m.name === moved.from);
-    const from = gone ? `${moved.from} ${gone.ready ? "does not answer" : "is gone"}; now ` : "", {paused} = live;
+    const from = gone ? `${moved.from} ${!gone.ready ? "is gone" : live.sample?.nodes[moved.from] ? "is back" : "does not answer"}; now ` : "", {paused} = live;
     const warnings = [...live.warnings, ...live.notices];
     show(bar, h("p.sentence", shape(kind), h("span", sentence), trouble && help.cloneNode(true)),
       warnings.length > 0 && button(plural(warnings.length, "warning"), () => { dialog({title: "Warnings", body: warnings.map(w => notice(w))}); }, "small"),

@@ -6,3 +6,5 @@ export * from "./api.js";
 export * from "./state.js";
 export * from "./parts.js";
 export * from "./rows.js";
+export * from "./list.js";
+export * from "./sources.js";

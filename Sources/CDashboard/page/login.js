@@ -15,7 +15,7 @@ function form(reason) {
   }
   document.querySelector("dialog")?.close();
   document.body.classList.add("locked");
-  document.body.append(h("main.login", h("form", {on: {submit}}, h("h1", "This cluster wants a token"), token, errors,
+  document.body.append(h("main.login", h("form.card", {on: {submit}}, h("h1", "This cluster wants a token"), token, errors,
     h("button.primary", {type: "submit"}, "Sign in"),
     h("p.second", h("code", "apus token link"), " prints an address that signs you in. The token stays in this tab, until you close it."))));
   token.lastChild.focus();

@@ -1,7 +1,8 @@
 // The first page: the cluster at work.
 
-import {all, h, live, nodes, number, oldest, on, repeat, running, seconds, show, sum, total} from "./kit.js";
-import {queueTable} from "./queues.js";
+import {all, away, chip, h, head, link, live, nodes, now, number, oldest, on, repeat, running, seconds, show, sum, total, word} from "./kit.js";
+import {queueList, why} from "./queues.js";
+import {troubles} from "./troubles.js";
 import {plot, smooth, spark} from "./plot.js";
 import {stage} from "./stage.js";
 import {card} from "./card.js";
@@ -10,29 +11,17 @@ import {stories, note} from "./story.js";
 const figure = (title, value, unit, hint, kind, values, href) => h(href ? "a.figure" : "div.figure", {href},
   h("h2", title), h("p", h("strong", value), " ", unit), h("span.hint", hint), spark(kind, values));
 
-function figures() {
+function figures(queues, workers) {
   const all = nodes(), {rates, cluster, sample} = live, letters = sum(all, n => n.letters);
   const [queue, longest] = oldest(sample.queues), [time, ...unit] = seconds(longest).split(" "), least = cluster?.members.some(m => m.state === "suspect") ? "at least " : "";
+  const waits = why(queues), slots = sum(workers, w => w.slots ?? 0);
   return [
-    figure("Oldest wait", time, unit.join(" "), queue ? `in ${queue}` : "nothing waits", "pending", total("oldest", 60), "#queues"),
-    figure("Running", number(sum(all, running)), `of ${number(sum(all, n => n.slots))} slots`, `${least}${number(sum(Object.values(sample.queues), q => q.ready))} more are ready`, "processing", total("running", 60)),
-    figure("Done a second", number(rates.done), "", `${number(rates.accepted)} accepted a second`, "completed", smooth(total("done", 60))),
+    figure("Oldest wait", time, unit.join(" "), queue ? `in ${queue}` : "nothing waits for a slot", "pending", total("oldest", 60), "#queues"),
+    figure("Running", number(sum(all, running)), `of ${number(sum(all, n => n.slots))} slots`, workers.length ? `and ${sum(workers, w => w.busy)} of ${slots} at workers` : "at the nodes", "processing", total("running", 60), "#tasks?status=processing"),
+    figure("Done per second", number(rates.done), "", `${number(rates.accepted)} accepted per second`, "completed", smooth(total("done", 60))),
     figure("Failed for good", number(letters), "", letters ? "look at them" : "nothing has", "failed", total("failed", 60), "#failed"),
+    h("div.chips", `Waiting: ${least}${number(sum(waits, ([, n]) => n))}`, waits.map(([mark, count, filter]) => chip({title: word(mark), mark, count}, link("tasks", filter)))),
   ];
-}
-
-// The queues with the longest wait first. Rows never move under the pointer.
-function queues() {
-  let order = [];
-  const table = queueTable(), element = h("section.card", h("header", h("h2", "Queues"), h("a.small", {href: "#queues"}, "All queues")), table.element);
-  const place = q => order.indexOf(q.name) + 1 || order.length + 1;
-  repeat(1000, async () => {
-    const list = await all("queues"), still = element.matches(":hover, :focus-within");
-    list.sort((a, b) => !still && (b.oldest_age_seconds ?? -1) - (a.oldest_age_seconds ?? -1) || place(a) - place(b));
-    order = list.map(q => q.name);
-    table.show(list.slice(0, 10));
-  });
-  return element;
 }
 
 let paused = {};
@@ -41,16 +30,22 @@ on("sample", ({queues}) => {
   paused = Object.fromEntries(Object.entries(queues).map(([name, q]) => [name, q.paused]));
 });
 
-export default {name: "now", title: "Now", key: "n", open(main) {
-  const marks = () => stories.map(s => ({at: s.at, words: `${s.node} gone`}));
-  const numbers = h("section.card.figures", {"aria-label": "In short"});
-  main.append(h("h1.hidden", "The cluster now"), numbers, h("div.scene", stage(), card()), h("div.plots",
-    plot({title: "Done a second", kind: "completed", values: () => smooth(total("done")), marks, format: number, least: 10}),
-    plot({title: "Oldest wait", kind: "pending", values: () => total("oldest"), marks, format: seconds, least: 1})), queues());
+export default {name: "now", title: "Now", key: "n", open(main, route, app) {
+  let known = [], workers = [], second;
+  const queues = queueList(app, all => (known = all).toSorted((a, b) => (b.oldest_age_seconds ?? -1) - (a.oldest_age_seconds ?? -1)), 10,
+    {head: head("Queues", away("queues", "All queues"))});
+  repeat(2000, async ask => workers = (await all("workers", ask)).filter(w => w.state !== "silent"));
+  const numbers = h("section.card.figures", {"aria-label": "In short"}), plots = [
+    [plot({title: "Done per second", kind: "completed", format: number, least: 10}), () => smooth(total("done"))],
+    [plot({title: "Oldest wait", kind: "pending", format: seconds, least: 1}), () => total("oldest")]];
+  main.append(h("h1.hidden", "The cluster now"), troubles(), numbers, h("div.scene", stage(), card()), h("div.plots", plots.map(([{element}]) => element)), queues.element);
   function draw() {
     main.classList.toggle("waits-for-data", !live.sample);
-    if (live.sample) show(numbers, figures());
+    if (live.sample) show(numbers, figures(known, workers));
+    if (second === (second = Math.floor(live.at / 1000))) return;
+    for (const [{show}, values] of plots) show({values: values(), from: now() - 599000, step: 1000, about: "last 10 minutes", marks: stories.map(s => ({at: s.at, words: `${s.node} gone`}))});
   }
   on("change", draw);
   draw();
+  return queues.update;
 }};

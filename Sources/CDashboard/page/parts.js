@@ -1,8 +1,8 @@
 // Parts that several pages use: buttons, links, fields, tables, values to copy, dialogs and short messages.
 
-import {address, all, get, home} from "./api.js";
+import {all, home} from "./api.js";
 import {h, show} from "./dom.js";
-import {bytes} from "./format.js";
+import {bytes, number, shape} from "./format.js";
 import {emit} from "./state.js";
 
 export const dim = (...children) => h("span.second", children);
@@ -30,20 +30,41 @@ export function link(path, query = {}) {
 export const to = (path, words, query) => h("a", {href: link(path, query)}, words);
 export const close = href => h("a.button.quiet", {href, "aria-label": "Close"}, "×");
 
-const known = {queue: () => all("queues"), type: async () => (await get("/api/task-types")).task_types};
+export const away = (path, words, query) => h("a.button.small", {href: link(path, query)}, words);
+
+// A query with other filters begins with its first page again.
+export const changed = (query, changes) => ({...Object.fromEntries(query), cursor: null, skip: null, ...changes});
+
+const known = {queue: "queues", type: "task-types"};
 
 // `kind`: "queue" or "type" suggests the names that exist; a list of [value, text] makes a choice.
 export function field(title, props, kind) {
   const list = known[kind] && h("datalist", {id: `list-${Math.random()}`});
-  const suggest = () => known[kind]?.().then(all => show(list, all.map(({name}) => h("option", {value: name}))), () => {});
+  const suggest = () => list && all(known[kind]).then(all => show(list, all.map(({name}) => h("option", {value: name}))), () => {});
   return h("label.field", h("span", title), list, Array.isArray(kind)
     ? h("select", props, kind.map(([value, text]) => h("option", {value, selected: value === String(props.value ?? "")}, text)))
     : h("input", {type: "text", autocomplete: "off", spellcheck: "false", list: list?.id, placeholder: title, on: {focus: suggest}, ...props}));
 }
 
-export const table = (heads, lines, name) => h("table.rows", {"aria-label": name},
-  h("thead", h("tr", heads.map(title => h("th", {scope: "col"}, title)))), h("tbody", lines.map(([first, ...line]) =>
-    h("tr", h("td", first), line.map((cell, i) => h("td", {"data-label": heads[i + 1]}, cell))))));
+export const table = (heads, lines, name) => h("table.rows.plain", {"aria-label": name},
+  h("thead", h("tr", heads.map(title => h("th", {scope: "col"}, title)))), h("tbody", lines.map(line => h("tr", line.map(cell => h("td", cell))))));
+
+// Settings as fields of numbers: [name, title, what an empty one means]. `save(changes)` gets what differs from `was`.
+export function form(settings, was, save) {
+  // What is no number goes to the server as it is, which says what is wrong with it.
+  const read = text => text === "" ? null : Number.isNaN(Number(text)) ? text : Number(text);
+  const now = () => Object.fromEntries([...element.querySelectorAll("input")].map(({name, value}) => [name, read(value.trim().replaceAll(",", ""))])
+    .filter(([key, value]) => value !== (was[key] ?? null)));
+  const submit = button("Save", () => save(now()), "primary");
+  // Its key has it made anew only if somebody has changed a setting: what is being typed stays.
+  const element = h("div.form", {key: JSON.stringify(was), on: {input: () => submit.disabled = !Object.keys(now()).length}},
+    settings.map(([name, title, placeholder]) => field(title, {name, inputmode: "decimal", placeholder, value: was[name]})), submit);
+  submit.disabled = true;
+  return place => place.firstChild?.key === element.key || place.replaceChildren(element);
+}
+
+export const head = (title, ...more) => h("header", h("h2", title), more);
+export const chip = ({title, mark, count}, href, chosen) => h("a.button.chip", {key: title, href, "aria-current": chosen && "true"}, mark && shape(mark), title, count > 0 && h("b", number(count)));
 
 export const facts = lines => h("dl.facts", lines.filter(([, value]) => value).map(([title, value]) => h("div", h("dt", title), h("dd", value))));
 
@@ -72,9 +93,10 @@ export function value(title, json, size) {
 
 export const shell = line => h("div.shell", h("code", line), copy(line, "the line"));
 
-export function curl(method, path, body) {
+// The line that submits a task.
+export function curl(body) {
   const quote = text => /^[\w./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
-  return `curl -s${method === (body ? "POST" : "GET") ? "" : ` -X ${method}`}${body ? ` --json ${quote(body)}` : ""} ${quote(home + address(path))}`;
+  return `curl -s --json ${quote(body)} ${quote(`${home}/api/tasks`)}`;
 }
 
 // JSON whose large numbers stay what they are, where the browser can do that.

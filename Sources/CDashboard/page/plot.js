@@ -1,13 +1,13 @@
 // Lines over time, drawn as SVG. What is not known stays a gap: a line never falls to zero for want of news.
 
-import {atEnd, button, h, hour, minute, missing, now, on, show, sum, svg, table} from "./kit.js";
+import {atEnd, button, clock, h, hour, minute, missing, show, sum, svg, table, weekday} from "./kit.js";
 
 const known = v => !missing(v);
 
 // Means of a few seconds: tasks that end together would draw a saw.
 export const smooth = values => values.map((value, i) => {
   const part = values.slice(Math.max(0, i - 4), i + 1).filter(known);
-  return known(value) ? sum(part) / part.length : null;
+  return known(value) ? sum(part) / part.length : value;
 });
 
 function curve(values, x, y, low) {
@@ -15,7 +15,8 @@ function curve(values, x, y, low) {
   values.forEach((value, i) => {
     if (!known(value)) return;
     const begins = !known(values[i - 1]), point = `${x(i).toFixed(1)} ${y(value).toFixed(1)}`;
-    line += begins ? `M${point}h.1` : `L${point}`;
+    // A value without neighbours is a short dash.
+    line += begins ? `M${point}${known(values[i + 1]) ? "" : "m-2 0h4"}` : `L${point}`;
     area += begins ? `M${x(i)} ${low}L${point}` : `L${point}`;
     if (!known(values[i + 1])) area += `V${low}Z`;
   });
@@ -23,7 +24,7 @@ function curve(values, x, y, low) {
 }
 
 export function spark(kind, values) {
-  const most = Math.max(1e-9, ...values);
+  const most = Math.max(1e-9, ...values.filter(known));
   return svg(`svg.spark.${kind}`, {viewBox: "0 0 120 32", preserveAspectRatio: "none", "aria-hidden": "true"}, curve(values, i => i * 120 / (values.length - 1), v => 30 - v / most * 27, 32));
 }
 
@@ -32,49 +33,51 @@ const RIGHT = 16, LEFT = 16, TOP = 12, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE =
 // The next round number, so that the axis does not change with each sample.
 const round = n => { const p = 10 ** Math.floor(Math.log10(n)); return [1, 2, 3, 4, 6, 8, 10].map(f => f * p).find(v => v >= n * 0.999); };
 
-// `values()`: one number a second, the newest last. `marks()`: [{at, words}]. `format(n)`: a number with its unit.
-export function plot({title, kind, values, marks, format, least}) {
-  let width = 600, pointer = null, second = 0, numbers = false;
-  const view = h("div.view"), other = h("span"), element = h(`figure.card.plot.${kind}`, h("header", h("h2", title), h("span.second.small", "last 10 minutes"), other), view);
+let plots = 0;
+
+// `format(n)`: a number with its unit. `least`: the lowest top of the axis. `zoom(at)` follows a click.
+// `show` takes {values, from, step, marks: [{at, words}], about}, in milliseconds. A value is undefined where nothing is known, and null where there is no figure.
+export function plot({title, kind, format, least, zoom}) {
+  let width = 600, pointer = null, numbers = false, data;
+  const view = h("div.view"), head = h("header"), element = h(`figure.card.plot.${kind}`, head, view), hatch = `hatch-${plots++}`;
+  const time = i => data.from + i * data.step, dated = at => (data.step < MINUTE ? hour : data.step > MINUTE ? weekday : minute)(at);
 
   function draw() {
-    const data = values(), last = data.length - 1, end = now(), time = i => end - (last - i) * 1000;
-    show(other, button(numbers ? "As a picture" : "As a table", () => { numbers = !numbers; draw(); }, "quiet small"));
-    show(view, numbers ? h("div.numbers", {key: "table"}, minutes(data, time)) : picture(data, last, end, time));
+    if (!data) return;
+    show(head, h("h2", title), h("span.second.small", data.about), button(numbers ? "As a picture" : "As a table", () => { numbers = !numbers; draw(); }, "quiet small"));
+    show(view, numbers ? h("div.numbers", {key: "table", tabindex: 0}, figures(data.values)) : picture(data));
   }
 
-  function picture(data, last, end, time) {
-    const most = round(Math.max(least, ...data)), right = width - RIGHT, place = at => x(last - (end - at) / 1000);
+  function picture({values, from, step, marks}) {
+    const last = values.length - 1, most = round(Math.max(least, ...values.filter(known))), right = width - RIGHT, place = at => x((at - from) / step);
     const x = i => LEFT + i / last * (right - LEFT), y = v => LOW - v / most * (LOW - TOP), i = Math.max(0, Math.min(last, Math.round((pointer - LEFT) / (right - LEFT) * last)));
-    const hours = Array.from({length: 5}, (_, i) => (Math.ceil(time(0) / MINUTE / 2) + i) * 2 * MINUTE).filter(at => place(at) > LEFT + 16 && place(at) < right - 12);
+    const tick = MINUTE * [2, 5, 10, 15, 30, 120, 180, 360, 720, 1440, 2880, 5760].find(n => place(from + n * MINUTE) - LEFT > 76 || n > 3000), zone = clock.utc ? 0 : new Date(from).getTimezoneOffset() * MINUTE;
+    const ticks = Array.from({length: 20}, (_, i) => (Math.ceil((from - zone) / tick) + i) * tick + zone).filter(at => place(at) > LEFT + 16 && place(at) < right - 16);
     // A single second is missing now and then, and what was before the first value is no gap.
-    const first = data.findIndex(known), gap = i => first >= 0 && i > first && !known(data[i]) && (!known(data[i - 1]) || i < last && !known(data[i + 1]));
+    const lost = i => values[i] === undefined, first = values.findIndex(v => v !== undefined), gap = i => first >= 0 && i > first && i < last && lost(i) && (step > 1000 || lost(i - 1) || lost(i + 1));
     const point = event => { pointer = event.type === "pointermove" ? event.offsetX : null; draw(); };
-    return [svg("svg", {role: "img", "aria-label": title, viewBox: `0 0 ${width} ${HEIGHT}`, on: {pointermove: point, pointerleave: point}},
-      svg("pattern", {id: `hatch-${kind}`, width: 6, height: 6, patternUnits: "userSpaceOnUse", patternTransform: "rotate(45)"}, svg("path", {d: "M0 0v6"})),
-      svg("path", {fill: `url(#hatch-${kind})`, d: data.map((_, i) => gap(i) ? `M${x(i)} ${TOP}H${x(i + 1)}V${LOW}H${x(i)}z` : "").join("")}),
-      [0, most / 2, most].map(v => [svg("path.grid", {d: `M${LEFT} ${y(v)}H${right}`}), v > 0 && svg("text", {x: LEFT, y: y(v) + 14}, format(v))]),
-      hours.map(at => svg("text", {x: place(at), y: HEIGHT - 6, "text-anchor": "middle"}, minute(at))),
-      curve(data, x, y, LOW),
-      marks().filter(m => place(m.at) > LEFT).map(({at, words}, i, all) => {
-        const left = place(at) > width - 110, free = !i || place(all[i - 1].at) - place(at) > 90;
-        return [svg("path.mark", {d: `M${place(at)} ${TOP}V${LOW}`}), free && svg("text", {x: place(at) + (left ? -6 : 6), y: TOP + 10, "text-anchor": left ? "end" : "start"}, words)];
-      }),
-      pointer !== null && svg("path.cross", {d: `M${x(i)} ${TOP}V${LOW}`})),
-    pointer !== null && h("output.tip", {style: {left: `${Math.min(width - 150, x(i) + 8)}px`}}, `${hour(time(i))}  ${known(data[i]) ? format(data[i]) : "not known"}`)];
+    return [svg("svg", {role: "img", "aria-label": [title, ...marks.map(m => `${m.words} at ${dated(m.at)}`)].join(", "), viewBox: `0 0 ${width} ${HEIGHT}`,
+      on: {pointermove: point, pointerleave: point, click: () => pointer !== null && zoom?.(time(i))}},
+    svg("pattern", {id: hatch, width: 6, height: 6, patternUnits: "userSpaceOnUse", patternTransform: "rotate(45)"}, svg("path", {d: "M0 0v6"})),
+    svg("path", {fill: `url(#${hatch})`, d: values.map((_, i) => gap(i) ? `M${x(i - .5)} ${TOP}H${x(i + .5)}V${LOW}H${x(i - .5)}z` : "").join("")}),
+    [0, most / 2, most].map(v => [svg("path.level", {d: `M${LEFT} ${y(v)}H${right}`}), v > 0 && svg("text", {x: LEFT, y: y(v) + 14}, format(v))]),
+    ticks.map(at => svg("text", {x: place(at), y: HEIGHT - 6, "text-anchor": "middle"}, tick < 720 * MINUTE ? minute(at) : weekday(at).replace(/,? 00:00/, ""))),
+    curve(values, x, y, LOW),
+    marks.filter(m => place(m.at) >= LEFT).map(({at, words}, i) => {
+      const u = Math.min(right, place(at)), left = u > width / 2;
+      return [svg("path.mark", {d: `M${u} ${TOP}V${LOW}`}), svg("text.marked", {x: u + (left ? -6 : 6), y: TOP + 14 + i % 4 * 15, "text-anchor": left ? "end" : "start"}, words)];
+    }),
+    pointer !== null && svg("path.cross", {d: `M${x(i)} ${TOP}V${LOW}`})),
+    pointer !== null && h("output.tip", {style: {left: `${Math.min(width - 150, x(i) + 8)}px`}}, `${dated(time(i))}  ${lost(i) ? "not known" : format(values[i])}`)];
   }
 
-  function minutes(data, time) {
-    const parts = Array.from({length: 20}, (_, i) => [data.length - 1 - i * 30, data.slice(data.length - 30 - i * 30, data.length - i * 30).filter(known)]);
-    return table(["Until", "Mean", "Most"], parts.filter(([, part]) => part.length).map(([i, part]) => [hour(time(i)), format(sum(part) / part.length), format(Math.max(...part))]), title);
+  function figures(values) {
+    const size = Math.ceil(values.length / 30), parts = values.map((_, i) => [i, i % size ? [] : values.slice(i, i + size).filter(known)]).filter(([, part]) => part.length);
+    return table(["From", "Mean", "Most"], parts.reverse().map(([i, part]) => [dated(time(i)), format(sum(part) / part.length), format(Math.max(...part))]), title);
   }
 
   const size = new ResizeObserver(([{contentRect}]) => { if (contentRect.width) { width = Math.round(contentRect.width); draw(); } });
   size.observe(view);
   atEnd(() => size.disconnect());
-  on("change", ({at}) => {
-    if (Math.floor(at / 1000) !== second) draw();
-    second = Math.floor(at / 1000);
-  });
-  return element;
+  return {element, show(now) { data = now; draw(); }};
 }

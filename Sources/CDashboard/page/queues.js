@@ -1,7 +1,8 @@
 // Queues: what waits in them, pause and resume, and the settings of one.
 
-import {all, bar, beside, button, col, dim, field, get, h, notice, number, plural, repeat, rows, seconds, send, show, state, table, to,
-  toast} from "./kit.js";
+import * as act from "./actions.js";
+import {all, alone, bar, button, can, col, dim, form, h, head, label, list, notice, number, plural, problem, repeat, seconds, show, state, sum, table, to, waiting, whole, word} from "./kit.js";
+import {past} from "./past.js";
 
 // [setting, title, what an empty field means]
 const settings = [
@@ -10,72 +11,52 @@ const settings = [
   ["max_retries", "Retries, if a task names none", "3"], ["timeout", "Seconds a try, likewise", "300"],
 ];
 
-async function set({name, settings}, changes, words) {
-  const old = Object.fromEntries(Object.keys(changes).map(key => [key, settings[key]])), change = value => send("PATCH", ["queues", name], value);
-  await change(changes);
-  toast(`${name} ${words}`, "Undo", () => change(old));
+function toggle({name, settings: {paused}}, kind) {
+  const verb = paused ? "Resume" : "Pause";
+  return button(verb, () => act.pause(name, !paused), kind, `${verb} ${name}`);
 }
 
-function toggle(queue, kind) {
-  const {paused} = queue.settings, verb = paused ? "Resume" : "Pause";
-  return button(verb, () => set(queue, {paused: !paused}, paused ? "goes on" : "is paused; what runs goes on"), kind, `${verb} ${queue.name}`);
-}
+const waits = ({depth}) => depth.pending + depth.scheduled + depth.blocked;
 
-export function queueTable() {
-  let most = {};
-  const table = rows({label: "Queues", id: queue => queue.name, columns: [
-    col("main", "Queue", ({name, settings, held_task_types: held}) => [to(["queues", name], name), settings.paused && h("span.badge", "paused"), held.length > 0 && h("span.badge", "breaker open")]),
-    col("num", "Oldest wait", queue => seconds(queue.oldest_age_seconds), "waits"), col("num count", "Ready", ({depth}) => bar("pending", depth.pending, most.pending), "ready"),
-    col("num count", "Running", ({depth, settings: {concurrency}}) => bar("processing", depth.processing, most.processing, concurrency && dim(` of ${number(concurrency)}`)), "runs"),
-    col("num less", "Scheduled", ({depth}) => number(depth.scheduled + depth.blocked)), col("num less", "Failed", ({name, depth}) => depth.failed ? to("failed", number(depth.failed), {queue: name}) : "0"),
-    col("num less", "In / out a second", ({recent}) => `${recent.arrival_rate.toFixed(1)} / ${recent.completion_rate.toFixed(1)}`),
-    col("num less", "Wait, 95 %", ({recent}) => seconds(recent.wait.p95)), col("num less", "Run, 95 %", ({recent}) => seconds(recent.run.p95)),
-    col("acts", "", queue => toggle(queue, "small")),
+// [state or reason, count, filter of the tasks] for what waits in these queues.
+export const why = queues => waiting(queues)?.map(([waiting, n]) => [waiting, n, {waiting}])
+  ?? ["pending", "scheduled", "blocked"].map(status => [status, sum(queues, q => q.depth[status]), {status}]).filter(([, n]) => n);
+
+// `order(queues)` gets all that there are, and gives their usual order.
+export function queueList(app, order, size, more) {
+  let most;
+  async function read(ask) {
+    const queues = await all("queues", ask);
+    most = [waits, q => q.depth.processing].map(f => Math.max(...queues.map(f)));
+    return order(queues);
+  }
+  const timed = (title, kind) => col("num less", title, ({recent}) => seconds(recent[kind].p95), null, ({recent}) => recent[kind].p95);
+  return list(app, {page: "queues", noun: "queue", source: whole(read, {size}), empty: () => h("h2", "No queue has had a task"), ...more, columns: [
+    col("first", "Queue", ({name, settings}, query) => [to(["queues", name], label(name), query), settings.paused && h("span.badge", "paused")], null, q => q.name),
+    col("num count", "Waiting", queue => bar("pending", waits(queue), most[0]), "waiting", waits),
+    col("says", "Why", queue => why([queue]).map(([reason, n, filter], i, all) => [i > 0 && ", ", to("tasks", `${all.length > 1 ? number(n) : ""} ${word(reason)}`, {queue: queue.name, ...filter})])),
+    col("num", "Oldest wait", queue => seconds(queue.oldest_age_seconds), "oldest", q => q.oldest_age_seconds),
+    col("num count", "Running", ({depth, settings: {concurrency}}) => bar("processing", depth.processing, most[1], concurrency && dim(` of ${number(concurrency)}`)), "runs", q => q.depth.processing),
+    col("num wide", "Failed", ({name, depth}) => depth.failed ? to("failed", number(depth.failed), {queue: name}) : "0", null, q => q.depth.failed),
+    col("num less", "In / out per second", ({recent}) => `${recent.arrival_rate.toFixed(1)} / ${recent.completion_rate.toFixed(1)}`),
+    timed("Wait, 95 %", "wait"), timed("Run, 95 %", "run"), col("acts", "", queue => toggle(queue, "small")),
   ]});
-  return {...table, show(queues) {
-    most = Object.fromEntries(["pending", "processing"].map(status => [status, Math.max(...queues.map(q => q.depth[status]))]));
-    table.show(queues);
-  }};
-}
-
-function form(queue) {
-  const was = key => key === "weight" && queue.settings.weight === 1 ? null : queue.settings[key];
-  // What is no number goes to the server as it is, which says what is wrong with it.
-  const read = text => text === "" ? null : Number.isNaN(Number(text)) ? text : Number(text);
-  const now = () => Object.fromEntries([...element.querySelectorAll("input")].map(({name, value}) => [name, read(value.trim().replaceAll(",", ""))])
-    .filter(([key, value]) => value !== was(key)));
-  const save = button("Save", () => set(queue, now(), `has ${plural(Object.keys(now()).length, "new setting")}`), "primary");
-  const element = h("div.form", {on: {input: () => save.disabled = !Object.keys(now()).length}},
-    settings.map(([name, title, placeholder]) => field(title, {name, inputmode: "decimal", placeholder, value: was(name)})), save);
-  save.disabled = true;
-  return element;
 }
 
 function panel(name) {
-  let last;
-  const tool = h("span"), numbers = h("div.body"), holder = h("div.body");
-  repeat(1000, async () => {
-    const queue = await get(["queues", name]), {depth, recent: {wait, run}, held_task_types: held, missing} = queue, now = JSON.stringify(queue.settings), {paused} = queue.settings;
-    show(tool, toggle(queue, paused ? "primary" : null));
-    show(numbers, paused && notice("Paused: nothing of it starts until somebody resumes it."), held.length > 0 && notice(`Waits for an open circuit breaker: ${held.join(", ")}`),
+  const tool = h("span"), numbers = h("div.body"), holder = h("div.body"), plots = can("past") && past(["queues", name], {queue: name}, ["done", "waiting", "wait"]);
+  repeat(1000, async ask => {
+    const queue = await ask(["queues", name]), {depth, recent: {wait, run}, held_task_types: held, missing, settings: was} = queue;
+    const tile = (page, n, status, query) => to(page, [h("b", number(n)), state(status)], {queue: name, ...query});
+    show(tool, toggle(queue, was.paused ? "primary" : null));
+    show(numbers, was.paused && notice("Paused: nothing of it starts until somebody resumes it."), held?.length > 0 && notice(`Waits for an open circuit breaker: ${held.join(", ")}`),
       missing.length > 0 && notice(`Without what ${missing.join(", ")} owns`),
-      h("div.depths", ["pending", "processing", "scheduled", "blocked", "completed", "failed"].map(status =>
-        to(status === "failed" ? status : "tasks", [h("b", number(depth[status])), state(status)], {queue: name, status: status !== "failed" && status}))),
+      h("div.depths", why([queue]).map(([reason, n, filter]) => tile("tasks", n, reason, filter)), tile("tasks", depth.processing, "processing", {status: "processing"}), tile("failed", depth.failed, "failed")),
       table(["In the last minute", "half", "95 %", "99 %"], [["waited at most", wait], ["ran at most", run]].map(([title, q]) => [title, ...[q.p50, q.p95, q.p99].map(seconds)])));
-    // The form is made anew only if somebody has changed a setting: what is being typed stays.
-    if (now !== last) holder.replaceChildren(form(queue));
-    last = now;
-  });
-  return h("aside.card.panel", {"aria-label": `Queue ${name}`}, h("header", h("h2", name), tool), numbers, holder);
+    form(settings, {...was, weight: was.weight === 1 ? null : was.weight}, changes => act.set(["queues", name], changes, was, `has ${plural(Object.keys(changes).length, "new setting")}`))(holder);
+  }, error => show(numbers, problem(error)));
+  return h("aside.card.panel", {"aria-label": `Queue ${name}`}, head(name, tool), numbers, plots && h("div.body", plots.bar, plots.element), holder);
 }
 
-export default {
-  name: "queues", title: "Queues", key: "q",
-  open(main, route, app) {
-    const table = queueTable(), split = h("div", h("section.card", table.element)), side = beside(split, table, panel);
-    main.append(h("h1.hidden", "Queues"), split);
-    app.keys({j: table.focus});
-    repeat(1000, async () => table.show(await all("queues")));
-    return ({path: [name]}) => side(name, "#queues");
-  },
-};
+export default {name: "queues", title: "Queues", key: "q", open: (main, route, app) =>
+  alone(main, "Queues", queueList(app, queues => queues, 100, {panel, fields: [["text", "Part of a name"]]}))};

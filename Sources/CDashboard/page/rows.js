@@ -3,25 +3,26 @@
 import {h, show} from "./dom.js";
 import {number} from "./format.js";
 import {attempt, close} from "./parts.js";
-import {atEnd, life, live, on} from "./state.js";
+import {atEnd, life} from "./state.js";
 
 const controls = "a[href], button, input";
 
-// A column: its class, its title, what is in a cell, and a label for phones, where there is no head.
-export const col = (name, title, cell, label) => ({name, title, cell, label});
+// A column: its class, its title, what is in a cell, a label for phones, where there is no head, and what it is sorted by.
+export const col = (name, title, cell, label, by) => ({name, title, cell, label, by});
 
 // A number with its share of the largest one as a line below it.
 export const bar = (status, n, most, ...more) => [h(`i.share.${status}`, {style: {width: `${n / Math.max(1, most) * 100}%`}}), h("b", number(n)), more];
 
 // The first link of a row opens it. `select(items)` is told of chosen rows. `keys`: letter -> f(item), for the row that has
-// the focus. `kind(item)`: a class for its row. `empty()`: what stands there if there are no rows.
-export function rows({label, columns, id = item => item.id, select, keys = {}, kind = () => "", empty = () => null}) {
+// the focus. `kind(item)`: a class for its row. `empty()`: what stands there if there are no rows. `sort(column)` follows a click on its head.
+export function rows({label, columns, id, select, keys = {}, kind = () => "", empty, sort}) {
   let items = null, marked, last = null, place = null;
   const chosen = new Set(), nothing = h("div.empty");
   const all = select && h("input", {type: "checkbox", "aria-label": "Select all that are shown", on: {change: () => choose(items, all.checked)}});
   const body = h("tbody", {on: {keydown: key, click}});
   const table = h("table.rows", {"aria-label": label}, h("thead", h("tr", select && h("th.pick", all),
-    columns.map(c => h("th", {class: c.name, scope: "col"}, c.title || h("span.hidden", "Actions"))))), body);
+    columns.map(c => h("th", {class: c.name + (c.by ? " sorts" : ""), scope: "col", item: c, on: c.by && {click: () => sort(c)}}, c.title || h("span.hidden", "Actions"))))), body);
+  table.hidden = true;
   body.addEventListener("focusin", event => { place = event.target; stop(); });
 
   function stop() {
@@ -33,7 +34,7 @@ export function rows({label, columns, id = item => item.id, select, keys = {}, k
     if (!items) return;
     const at = [...body.rows].findIndex(row => row.contains(document.activeElement));
     show(body, items.map(item => h("tr", {
-      key: id(item), item, class: `${kind(item)}${chosen.has(id(item)) ? " chosen" : ""}`, "aria-current": id(item) === marked && "true",
+      key: id(item), item, class: `${kind(item)}${item.gone ? " gone" : ""}${chosen.has(id(item)) ? " chosen" : ""}`, "aria-current": id(item) === marked && "true",
     }, select && h("td.pick", h("input", {type: "checkbox", "aria-label": `Select ${id(item)}`})),
     columns.map(c => h("td", {class: c.name, "data-label": c.label}, c.cell(item))))));
     table.hidden = !items.length;
@@ -85,8 +86,10 @@ export function rows({label, columns, id = item => item.id, select, keys = {}, k
   }
 
   return {
-    element: h("div", table, nothing), chosen,
-    show(now) {
+    element: h("div.grid", table, nothing), chosen,
+    held: () => chosen.size > 0 || body.matches(":hover, :focus-within"),
+    show(now, sorted) {
+      for (const head of table.rows[0].cells) head.ariaSort = sorted && head.item === sorted ? "other" : null;
       items = now;
       const ids = new Set(items.map(id));
       for (const k of [...chosen]) if (!ids.has(k)) chosen.delete(k);
@@ -128,23 +131,7 @@ export function beside(split, table, make) {
         if (left) table.focus?.();
       }
     }
+    panel?.querySelector("header > a").setAttribute("href", back);
     table.mark(id);
   };
-}
-
-// Runs `f` at once, after each action, and again `ms` after each end. Less often if it takes long: a search keeps no node busy.
-// Not by itself while the page is hidden or paused. Gives a function that does it now.
-export function repeat(ms, f, failed = () => {}) {
-  let timer, open = true;
-  async function turn(asked) {
-    const begin = performance.now();
-    if (asked || !document.hidden && !live.paused) await f().catch(error => open && failed(error));
-    clearTimeout(timer);
-    if (open) timer = setTimeout(turn, Math.max(ms, 20 * (performance.now() - begin)));
-  }
-  const now = () => turn(true);
-  on("acted", now);
-  atEnd(() => { open = false; clearTimeout(timer); });
-  now();
-  return now;
 }

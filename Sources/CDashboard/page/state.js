@@ -1,7 +1,7 @@
 // What the page knows of the cluster, made from the events of the stream.
 
 import {clock, missing, now, sum} from "./format.js";
-import {server} from "./api.js";
+import {can, get, server, timings} from "./api.js";
 
 // `at`: when the newest sample was taken, by the cluster's clock. `heard`: when anything came, by this browser's.
 export const live = {members: [], cluster: null, sample: null, warnings: [], notices: [], at: null, heard: 0, paused: false, rates: {flows: []}};
@@ -19,7 +19,7 @@ export function life(make) {
 const listeners = {};
 
 // Names: those of the events, "change" (once a frame, after anything), "moved" (to another node), "pause", "age" (often),
-// "acted" (somebody has done something here).
+// "acted" (somebody has done something here), "can" (this node offers other things), "route".
 export function on(name, f) {
   (listeners[name] ??= new Set()).add(f);
   atEnd(() => listeners[name].delete(f));
@@ -29,6 +29,37 @@ export function emit(name, value) {
   for (const f of [...listeners[name] ?? []]) {
     try { f(value); } catch (error) { console.error(error); }
   }
+}
+
+// Runs `f(ask)` at once, after each action, and again after a rest: `ms`, or 20 times what the nodes worked, up to `most`. Not by itself
+// while the page is hidden or paused. `ask` is `get`, but ends a turn that a newer one has overtaken.
+// Gives a function that does it now; its `at` is when the oldest answer of the last whole turn was true.
+export function repeat(ms, f, failed = () => {}, most = 4000) {
+  let timer, turns = 0;
+  async function turn(asked) {
+    const mine = ++turns;
+    let work = 0, at = performance.now();
+    async function ask(path, query) {
+      const answer = await get(path, {...query, max_age: can("max_age") && (asked ? "0" : 0.5)}), timing = timings.get(answer);
+      if (mine !== turns) throw new Error("overtaken");
+      work += timing.work;
+      at = Math.min(at, timing.at);
+      return answer;
+    }
+    clearTimeout(timer);
+    if (asked || !document.hidden && !live.paused) await f(ask).then(() => renew.at = at, error => {
+      if (mine !== turns) return;
+      if (!error.title) console.error(error);
+      failed(error);
+    });
+    if (mine === turns) timer = setTimeout(turn, Math.max(ms, Math.min(most, 20 * work)));
+  }
+  const renew = () => turn(true);
+  on("acted", renew);
+  atEnd(() => { turns++; clearTimeout(timer); });
+  // The caller may have more to set up.
+  queueMicrotask(() => turns || renew());
+  return renew;
 }
 
 let frame = 0;
@@ -49,9 +80,21 @@ export function receive(event) {
   changed();
 }
 
+let skews = [];
+
+// An event that was long on its way makes the cluster's clock seem behind: so the quickest of the last ones counts.
+function setClock(time) {
+  skews = [...skews.slice(-240), Date.parse(time) - Date.now()];
+  clock.skew = Math.max(...skews);
+}
+
 const handlers = {
   hello(event) {
-    clock.skew = Date.parse(event.now) - Date.now();
+    const before = server.can;
+    skews = [];
+    setClock(event.now);
+    server.can = String(event.can?.sort() ?? "");
+    if (before !== server.can) emit("can");
     live.members = server.members = event.members;
     document.body.classList.toggle("reader", event.read_only);
   },
@@ -70,6 +113,7 @@ const handlers = {
   sample(event) {
     live.sample = event;
     live.at = Date.parse(event.at);
+    setClock(event.at);
     measure(event);
     record(event);
   },
@@ -128,8 +172,8 @@ export function remember({from, nodes}) {
   changed();
 }
 
-// All nodes together for the last `length` seconds. Null: nothing is known.
+// All nodes together for the last `length` seconds. Undefined: nothing is known.
 export function total(kind, length = SECONDS) {
   const first = Math.floor((live.at ?? now()) / 1000) - length + 1;
-  return Array.from({length}, (_, i) => history.get(first + i)?.[kind] ?? null);
+  return Array.from({length}, (_, i) => history.get(first + i)?.[kind]);
 }

@@ -4,7 +4,6 @@ import {bearer, server, get, home, near, pass} from "./api.js";
 import {live, receive, emit, remember} from "./state.js";
 
 const NEXT = 150, SILENCE = 2500, HIDDEN = 30000, FIRST_PAUSE = 250, LONGEST_PAUSE = 4000;
-const types = ["hello", "cluster", "sample", "member", "view", "takeover", "recovery", "warning", "lagging", "bye"];
 
 let current = null; // the connection that is listened to
 let tries = []; // those that have not said hello
@@ -37,8 +36,8 @@ function attempt(base) {
   // Browsers allow six event streams to a host, and many WebSockets, which a proxy may refuse.
   if (!streams) address.protocol = address.protocol.replace("http", "ws");
   // A WebSocket takes no header either, but a list of protocols.
-  const link = streams ? pass.token ? reader(address) : new EventSource(address) : new WebSocket(address, pass.token ? ["apus", `apus.token.${pass.token}`] : []);
-  const take = ({data}) => {
+  const link = streams ? reader(address) : new WebSocket(address, pass.token ? ["apus", `apus.token.${pass.token}`] : []);
+  link.onmessage = ({data}) => {
     const event = JSON.parse(data);
     if (event.type === "hello" && tries.includes(link)) choose(link, base, event);
     if (link !== current) return;
@@ -47,8 +46,6 @@ function attempt(base) {
     if (event.type === "bye") seek(event.try);
     else if (places) stop();
   };
-  if (link instanceof EventSource) for (const type of types) link.addEventListener(type, take);
-  else link.onmessage = take;
   link.onclose = link.onerror = () => ended(link, base);
   tries.push(link);
 }

@@ -32,7 +32,7 @@ export function submit(app, task = {}) {
     own ||= name === "payload";
     if (name === "type" && !own && examples[event.target.value]) payload.value = text(examples[event.target.value]);
     at.hidden = form.querySelector("[name=when]").value !== "at";
-    try { show(line, shell(curl("POST", "/api/tasks", JSON.stringify(body())))); } catch (error) { show(line, h("p.alarm", `This is no JSON: ${error.message}`)); }
+    try { show(line, shell(curl(JSON.stringify(body())))); } catch (error) { show(line, h("p.alarm", `This is no JSON: ${error.message}`)); }
   }
   draw();
 

@@ -1,0 +1,80 @@
+// Types of tasks: which were slow or failed in a span, and for one its workers, its plots, its deploys, its errors and its limits.
+
+import * as act from "./actions.js";
+import {all, alone, away, can, col, dim, facts, form, h, head, label, list, moment, notice, number, percent, plural, problem, repeat, seconds, show, since, sum, table, to, whole} from "./kit.js";
+import {around, failures, history, past} from "./past.js";
+
+const SLOWER = 1.5, WEEK = 604800000;
+const slower = (now, usual) => now > 0.02 && usual > 0 && now / usual >= SLOWER ? now / usual : 0;
+const compared = (now, usual) => [slower(now, usual) > 0 && h("span.badge.warn", {title: `${seconds(usual)} before`}, `${slower(now, usual).toFixed(1)} × slower`), " ", seconds(now)];
+const failing = share => share >= 0.1 ? h("span.badge.bad", percent(share)) : percent(share);
+
+// Those that ran or waited longer than in the week before come first, then those that ran longest.
+function types(main, app) {
+  let totals = [], usual = new Map(), asked;
+  const plots = can("past") && past("types", {by: "task_type"}, ["done", "failed", "wait", "run"], async (answer, {from}, ask) => {
+    const until = Math.floor(from / 3600000) * 3600000;
+    if (asked !== until) usual = new Map((await history(ask, {from: until - WEEK, until, step: 3600}, {by: "task_type"})).totals.map(t => [t.name, t]));
+    [totals, asked] = [answer.totals, until];
+    rows.renew();
+  });
+  async function read(ask) {
+    // A token that may only watch gets no list of types, but their history.
+    const known = await all("task-types", ask).catch(error => { if (error.status !== 403) throw error; return []; }), found = new Map(totals.map(t => [t.name, t]));
+    for (const {name, running, recent, workers_since: served} of known) {
+      if (!plots || running || served || found.has(name)) found.set(name, {name, ...plots ? found.get(name) : {wait_p95: recent?.wait.p95, run_p95: recent?.run.p95}, running});
+    }
+    const worse = t => Math.max(slower(t.run_p95, t.usual?.run_p95), slower(t.worst_run_p95, 2 * t.usual?.run_p95));
+    return [...found.values()].map(t => ({...t, usual: usual.get(t.name)})).sort((a, b) => worse(b) - worse(a) || (b.run_p95 ?? -1) - (a.run_p95 ?? -1));
+  }
+  const timed = (title, key, short) => col("num", title, t => compared(t[key], t.usual?.[key]), short, t => t[key]);
+  const rows = list(app, {page: "types", noun: "type", source: whole(read, {size: 20}), fields: [["text", "Part of a name"]], empty: () => h("h2", "No task has run in this span"), columns: [
+    col("first", "Type", (t, query) => to(["types", t.name], label(t.name), {span: query.get("span"), until: query.get("until")}), null, t => t.name),
+    col("num wide", "Running", t => number(t.running), null, t => t.running), col("num", "Done", t => number(t.completed), "done", t => t.completed),
+    col("num", "Attempts that fail", t => failing(failures(t)), "fail", failures), timed("Wait, 95 %", "wait_p95", "wait"), timed("Run, 95 %", "run_p95", "run"),
+    col("says", "Slowest", ({name, worst_at: at, worst_run_p95: run}) => at && to(["types", name], `${run ? seconds(run) : ""} at ${moment(at)}`, around(Date.parse(at))), "slowest", t => t.worst_run_p95),
+  ]});
+  const update = alone(main, "Types", rows, plots ? plots.bar : "");
+  if (plots) main.append(h("h2", "All types together"), plots.element);
+  return update;
+}
+
+// A line for each version: the rows from its deploy to the next one. A row with a deploy in it counts for the new version.
+function deploys({rows, marks, step}) {
+  const starts = marks.filter(mark => mark.kind === "deploy"), ended = row => Date.parse(row.at) + step * 1000;
+  const spans = [{}, ...starts].map((mark, i) => {
+    const part = rows.filter(row => !(ended(row) <= Date.parse(mark.at)) && !(ended(row) > Date.parse(starts[i]?.at))), runs = part.map(row => row.run_p95).filter(Boolean).sort((a, b) => a - b);
+    return {...mark, completed: sum(part, row => row.completed), failed_attempts: sum(part, row => row.failed_attempts), run: runs[runs.length >> 1]};
+  });
+  return starts.length > 0 && h("section.card", head("Deploys"), table(["Version", "Since", "Done", "Attempts that fail", "Usual run, 95 %"], spans.map((s, i) =>
+    [s.version ? h("b", label(s.version)) : dim("before"), s.at && moment(s.at), number(s.completed), failing(failures(s)), compared(s.run, spans[i - 1]?.run)]).reverse().slice(0, 10), "Deploys"));
+}
+
+function type(main, name) {
+  const top = h("div.body"), below = h("div.plots"), limits = h("div.body");
+  const plots = can("past") && past(["types", name], {task_type: name}, ["done", "failed", "wait", "run"], answer => {
+    show(below, deploys(answer), answer.errors.length > 0 && h("section.card", head("Errors"), table(["Error", "Attempts", "Since"], answer.errors.slice(0, 10).map(e =>
+      [to("failed", e.cause, {group: e.group}), number(e.count), since(e.first)]), "Errors")));
+  });
+  repeat(2000, async ask => {
+    const [known, workers] = await Promise.all([all("task-types", ask), all("workers", ask)]), {settings, breakers = [], running, nodes = [], recent} = known.find(t => t.name === name) ?? {};
+    const serving = Object.entries(Object.groupBy(workers.filter(w => w.state !== "silent" && w.task_types.includes(name)), w => w.app ?? ""));
+    const by = [...serving.map(([version, some]) => to("workers", `${plural(some.length, "worker")}${version && ` with ${version}`}`, {type: name, version})), nodes.length > 0 && plural(nodes.length, "node"), settings?.endpoint];
+    show(top, h("header.about", h("h1", name), h("span.chips", [["Waiting", "tasks", "pending,scheduled,blocked"], ["All tasks", "tasks"], ["Errors", "failed"]].map(([title, page, status]) =>
+      away(page, title, {type: name, status})))),
+    !by.some(Boolean) && notice("Nobody serves this type now."), facts([["Served by", by.some(Boolean) && by.filter(Boolean).map(one => h("div", one))], ["Running", number(running)],
+      ["In the last minute", recent && `${number(recent.completion_rate * recent.seconds)} done, ${number(recent.failure_rate * recent.seconds)} failed`], ["Run, 95 %", recent && seconds(recent.run.p95)],
+      ["Breaker", breakers.length ? `open at ${breakers.map(b => b.node).join(", ")}` : settings?.breaker && "closed"]]));
+    const was = {concurrency_per_node: null, breaker: null, ...settings}, flat = {concurrency_per_node: was.concurrency_per_node, ...was.breaker};
+    form([["concurrency_per_node", "Running at a time, for each owner", "no limit"], ["failures", "Failures in a row that open the breaker", "no breaker"], ["rest", "Seconds that it rests", "30"]], flat, changes => {
+      const {concurrency_per_node = null, failures, rest} = {...flat, ...changes};
+      return act.set(["task-types", name], {concurrency_per_node, breaker: failures ? {failures, ...rest && {rest}} : null}, was, "has new limits");
+    })(limits);
+  }, error => show(top, h("h1", name), problem(error)));
+  main.append(h("section.card", top), ...plots ? [plots.bar, below, plots.element] : [], h("section.card.settings", head("Limits"), limits));
+}
+
+export default {name: "types", title: "Types", key: "y", open(main, {path: [name]}, app) {
+  const update = name ? type(main, name) : types(main, app);
+  return to => to.path[0] === name && update?.(to);
+}};
