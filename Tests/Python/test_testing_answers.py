@@ -208,6 +208,8 @@ class Asker:
         for number, id in enumerate(self.ids):
             text = text.replace(id, f"#{number}")
         text = re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "TIME", text)
+        # A cluster in memory has no groups of errors, and does not follow a retry.
+        text = re.sub(r'("group": |"id": )"([0-9a-f]{8}|[0-9a-f]+-\d+)"', r"\1null", text)
         # It rises with each change of any setting.
         text = re.sub(r'"version": \d+', '"version": 1', text)
         return status, re.sub(r'"(node-[^"]*|memory)"', '"NODE"', re.sub(r"\b[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f-]{21}\b", "ID", text))

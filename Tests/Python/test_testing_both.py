@@ -178,7 +178,8 @@ def test_what_cannot_succeed_ends(cluster):
 
 def test_an_attempt_has_a_time(cluster):
     told = ended(cluster, cluster.client.submit("both_note", {"sleep": 60}, timeout=0.2, max_retries=0))
-    assert told["error"] == {"type": "timeout", "message": "the attempt took longer than its 0.2 s", "retryable": True}
+    cause = "the attempt took longer than its 0.2 s"
+    assert told["error"].items() >= {"type": "timeout", "message": cause, "cause": cause, "retryable": True}.items()
 
 
 def test_a_key_stands_for_one_task(cluster):

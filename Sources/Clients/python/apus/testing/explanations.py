@@ -7,6 +7,14 @@ from .ledger import Ledger
 from .problems import JSON
 from .records import NODE, Task
 
+REASONS = ("free", "delayed", "retrying", "paused", "limit", "breaker", "others", "unserved", "moving")
+_WORDS = {"next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue_paused": "paused", "order": "others", "dependencies": "others"}
+
+
+def waiting(task: Task, ledger: Ledger) -> str | None:
+    """The reason under which lists and sums have it."""
+    return _WORDS.get(explain(task, ledger)["reason"])
+
 
 def explain(task: Task, ledger: Ledger) -> JSON:
     until: str | None = None
@@ -35,4 +43,4 @@ def explain(task: Task, ledger: Ledger) -> JSON:
         reason, detail = "next", f"it is ready: {NODE} runs it when the test says so"
     return {
         "id": task.id, "status": task.status, "node": NODE, "reason": reason, "detail": detail, "ahead": ahead, "until": until,
-        "waits_for": waits_for}
+        "waits_for": waits_for, "waiting": _WORDS.get(reason)}

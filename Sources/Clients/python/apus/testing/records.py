@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 import typing
 
 from .fields import DAY, RetryPolicy, rfc3339
@@ -14,6 +15,18 @@ ENDS = ("completed", "failed", "cancelled", "expired")
 STATUSES = ("scheduled", "blocked", "pending", "processing", *ENDS)
 #: A result that is handed to those who wait for it; they ask for a larger one.
 _HANDED_BYTES = 64 << 10
+_PLACE = re.compile(r"  at (.+:\d+ in [^,\n]+)(?:, (.+))?(?:\n|$)")
+
+
+def explained(error: JSON | None) -> JSON | None:
+    """With what a node reads in the text that the library writes. Errors are in no groups here."""
+    if error is None:
+        return None
+    cause, _, rest = error["message"].partition("\n")
+    found = _PLACE.match(rest)
+    place, version = found.groups() if found else (None, None)
+    trace = rest[found.end() if found else 0:].lstrip("\n")
+    return error | {"cause": cause, "place": place, "version": version, "trace": trace or None, "group": None}
 
 
 @dataclasses.dataclass
@@ -94,6 +107,7 @@ class Task:
         self.events.append({
             "at": rfc3339(at), "event": event, "node": node, "run": self.run, "attempt": self.attempt if of_attempt else None,
             "term": 1 if of_attempt else None, "priority": None, "counts": None, "error": None} | more)
+        self.events[-1]["error"] = explained(self.events[-1]["error"])
 
     @property
     def outcome(self) -> JSON:
@@ -102,7 +116,7 @@ class Task:
         outcome: JSON = {"id": self.id, "status": self.status, "result_bytes": size}
         if self.result and size <= _HANDED_BYTES:
             outcome["result"] = Raw(self.result)
-        return outcome | {"error": self.error if self.status == "failed" else None}
+        return outcome | {"error": explained(self.error) if self.status == "failed" else None}
 
     def _parents(self) -> list[JSON]:
         unknown: JSON = {"status": None, "result_bytes": 0, "error": None}
@@ -136,7 +150,8 @@ class Task:
             "idempotency_key": spec.key, "ordering_key": None if spec.schedule else spec.ordering_key, "fairness_key": spec.fairness_key,
             "submitted_by": spec.submitted_by, "schedule": spec.schedule, "scheduled_for": time(spec.scheduled_for),
             "cancel_requested": self.is_cancel_requested, "duplicates_discarded": 0,
-            "progress": self.progress if self.status == "processing" else None, "error": self.error, "depends_on": spec.depends_on,
+            "progress": self.progress if self.status == "processing" else None, "error": explained(self.error),
+            "depends_on": spec.depends_on, "workflow": self.workflow,
             "on_dependency_failure": spec.on_dependency_failure if spec.depends_on else None, "parents": self._parents(), "callback": None,
         }
         if is_summary:

@@ -6,19 +6,24 @@ import collections.abc
 import typing
 
 from .answering import Answer, Answering, Query
+from .explanations import REASONS, waiting
 from .fields import HORIZON, NAME, NAME_RULE, Reader, instant, kind, rfc3339
 from .problems import JSON, NotInMemory, Problem, quoted
 from .records import ENDS, STATUSES, Task
 from .submissions import is_id
 
-_FILTERS = ("status", "queue", "task_type", "schedule", "created_after", "created_before")
-_LETTER_FILTERS = ("queue", "task_type", "age", "error")
+_FILTERS = ("status", "queue", "task_type", "schedule", "created_after", "created_before", "text", "waiting", "workflow", "group")
+_LETTER_FILTERS = ("queue", "task_type", "age", "error", "group")
 _PAGE = 1000
 
 
 class SearchRoutes(Answering):
     def _filtered(self, query: Query) -> collections.abc.Iterator[Task]:
         """The newest first."""
+        if "text" in query or "group" in query:
+            raise NotInMemory("searches by text, and groups of errors")
+        if query.get("waiting", "free") not in REASONS:
+            raise Problem.at("?waiting", f"must be one of {', '.join(REASONS)}, got {quoted(query['waiting'])}")
         statuses = query["status"].split(",") if "status" in query else STATUSES
         for status in statuses:
             if status not in STATUSES:
@@ -34,6 +39,8 @@ class SearchRoutes(Answering):
             if (task.role != "root" and task.status in statuses and self.ledger.find(task.id)
                     and all(getattr(task.spec, name) == value for name, value in names.items())
                     and labels.items() <= task.spec.metadata.items() and task.id < query.get("cursor", "g").lower()
+                    and ("waiting" not in query or waiting(task, self.ledger) == query["waiting"])
+                    and ("workflow" not in query or task.workflow == query["workflow"].lower())
                     and (since is None or task.created_at >= since) and (until is None or task.created_at < until)):
                 yield task
 
@@ -55,7 +62,7 @@ class SearchRoutes(Answering):
     def _page(self, tasks: collections.abc.Iterable[Task], limit: int) -> Answer:
         found = list(tasks)
         return 200, {
-            "tasks": [task.document(is_summary=True) for task in found[:limit]],
+            "tasks": [task.document(is_summary=True) | {"waiting": waiting(task, self.ledger)} for task in found[:limit]],
             "next_cursor": found[limit - 1].id if len(found) > limit else None, "searched_until": None, "missing": []}
 
     def GET_tasks(self, query: Query, _: typing.Any) -> Answer:
@@ -89,14 +96,14 @@ class SearchRoutes(Answering):
     # Dead letters
 
     def GET_dead_letters(self, query: Query, _: typing.Any) -> Answer:
-        self.check(query, "queue", "task_type", "age", "error", "limit", "cursor")
+        self.check(query, "queue", "task_type", "age", "error", "group", "limit", "cursor")
         limit = self._limit(query)
         names = {name: value for name, value in query.items() if name in ("queue", "task_type", "cursor")}
         return self._page(self._letters(names, query), limit)
 
     def _letters(self, names: Query, query: JSON) -> list[Task]:
         error = query.get("error") or ""
-        if "*" in error:
+        if "*" in error or "group" in query:
             raise NotInMemory("groups of dead letters")
         latest = self.ledger.now - float(query.get("age") or 0) * 1000
         return [
@@ -167,4 +174,4 @@ class SearchRoutes(Answering):
             if id in letters:
                 do(letters[id])
         skipped = [id for id in chosen if id not in letters]
-        return 200, {"action": action, "count": len(chosen) - len(skipped), "left": 0, "missing": [], "skipped": skipped}
+        return 200, {"action": action, "count": len(chosen) - len(skipped), "left": 0, "missing": [], "skipped": skipped, "id": None}

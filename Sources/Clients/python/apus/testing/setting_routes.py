@@ -5,6 +5,7 @@ from __future__ import annotations
 import typing
 
 from .answering import Answer, Answering, Query
+from .explanations import REASONS, waiting
 from .fields import DAY, NAME, NAME_RULE, RETRIES, Reader, RetryPolicy, kind
 from .graphs import Graph
 from .problems import JSON, NotInMemory, Problem, quoted
@@ -44,9 +45,11 @@ class SettingRoutes(Answering):
     def _queue(self, name: str) -> JSON:
         tasks = [task for task in self.ledger.tasks.values() if task.spec.queue == name and task.role != "root"]
         ready = [self.ledger.now - task.created_at for task in tasks if task.status == "pending"]
+        reasons = [waiting(task, self.ledger) for task in tasks]
         times = dict.fromkeys(("p50", "p95", "p99", "mean"))
         return {
             "name": name, "depth": {status: sum(task.status == status for task in tasks) for status in STATUSES},
+            "waiting": {reason: reasons.count(reason) for reason in REASONS},
             "oldest_age_seconds": max(ready) / 1000 if ready else None, "settings": self._settings(name),
             "recent": {"seconds": 0, "arrival_rate": 0, "completion_rate": 0, "wait": times, "run": times}, "held_task_types": [], "missing": []}
 

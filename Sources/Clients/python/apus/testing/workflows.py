@@ -8,7 +8,7 @@ from .fields import rfc3339
 from .graphs import Graph, Step
 from .ledger import Ledger
 from .problems import JSON, Problem, unknown_types
-from .records import NODE, Spec, Task
+from .records import NODE, Spec, Task, explained
 
 _LEAVES = 100
 _TASKS = 1000
@@ -57,7 +57,7 @@ class Workflow:
             "ref": task.ref, "id": task.id, "role": task.role, "task_type": task.spec.task_type, "status": task.status,
             "depends_on": [names.get(id, id) for id in task.spec.depends_on], "attempt": task.attempt, "worker": NODE if task.attempt else None,
             "started_at": rfc3339(task.started_at) if task.started_at else None,
-            "finished_at": rfc3339(task.finished_at) if task.finished_at else None, "error": task.error,
+            "finished_at": rfc3339(task.finished_at) if task.finished_at else None, "error": explained(task.error),
         } for task in self.tasks]
         steps = [task["status"] for task in tasks if task["role"] == "step"]
 
@@ -67,7 +67,7 @@ class Workflow:
         return self.summary() | {
             "status": self.status, "on_task_failure": "stop" if self.stops_on_failure else "continue",
             "cancel_requested": self.root.is_cancel_requested, "failed_by": self.failed_by.ref if self.failed_by else None,
-            "error": self.root.error, "callback": None,
+            "error": explained(self.root.error), "callback": None,
             "progress": {
                 "total": len(steps), "completed": count("completed"), "failed": count("failed", "expired"), "cancelled": count("cancelled"),
                 "running": count("processing"), "waiting": count("blocked", "scheduled", "pending")},
