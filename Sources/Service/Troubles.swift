@@ -191,7 +191,8 @@ extension TypeFigures {
 extension WorkerSummary {
     /// As far as is known: it may serve any of those that are not listed.
     public func serves(_ kind: TaskKind) -> Bool {
-        (taskTypes.contains(kind.type) || hasMoreTypes) && (queues.isEmpty || queues.contains(kind.queue) || hasMoreQueues)
+        (taskTypes.contains(kind.type) || hasMoreTypes)
+            && (queues.isEmpty || queues.contains(kind.queue) || hasMoreQueues)
     }
 }
 

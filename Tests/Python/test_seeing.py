@@ -116,6 +116,12 @@ def test_each_reason_has_one_word_everywhere_and_the_sums_outlive_a_node(cluster
     cluster.run("restart", "3")
     assert until(sums, "all owners answer") == (32, 20, 1)
 
+    # Any worker may ask at a node that does not answer.
+    cluster.run("pause", "2")
+    answer = cluster.ask("/api/tasks?waiting=unserved&dry_run=true", method="DELETE")
+    cluster.run("resume", "2")
+    assert answer["cancelled"] == 0 or not answer["missing"]
+
 
 def test_a_part_of_anything_finds_a_task(cluster):
     wanted = cluster.submit("noop", {"note": "fragile"}, delay=3600, metadata={"order": "A-4711"}, node=2)
@@ -156,6 +162,8 @@ def test_three_mistakes_are_three_groups_and_a_retry_tells_its_outcome(cluster, 
         assert re.search(rf"{cards['id']} +30 +1 .*ValueError: card \d+ expired", cluster.run("dlq"))
         (tmp_path / "mended").touch()
         assert "30 begun again: 29 completed, 1 failed again" in cluster.run("dlq", "retry", cards["id"], "--wait", codes=(1,))
+        with pytest.raises(urllib.error.HTTPError, match="422"):
+            cluster.ask("/api/dead-letters/purge", {"group": None})
         assert cluster.ask("/api/dead-letters/purge", {"group": groups()["KeyError"]["id"]})["count"] == 30
         assert cluster.ask("/api/dead-letters/retries/a-5")["unknown"] == 5
     finally:

@@ -25,7 +25,7 @@ import Testing
 
     @Test func itFindsWhatAPlainComparisonFinds() {
         var random = SeededGenerator(seed: 1)
-        let letters = Array("abABäÄ@[`{")
+        let letters = Array("aaAAbBäÄ@`")
         func text(_ longest: Int) -> String {
             String(
                 (0..<Int.random(in: 1...longest, using: &random)).compactMap { _ in
@@ -33,7 +33,7 @@ import Testing
                 })
         }
         for _ in 0..<2000 {
-            let (needle, hay) = (text(3), text(12))
+            let (needle, hay) = (text(4), text(24))
             #expect(
                 TextSearch(needle).isIn(hay) == hay.lowercased().contains(needle.lowercased()), "\(needle) in \(hay)")
         }

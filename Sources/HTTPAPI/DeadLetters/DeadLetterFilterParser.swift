@@ -53,7 +53,8 @@ struct DeadLetterFilterParser {
                     reader.report(place, "must be 1...\(Limits.nameBytes) bytes, got \(quoted(type))")
                 }
             case "group":
-                guard let text = try reader.string(place) else { break }
+                // Not null: answers have that where there is no group, and all dead letters would be meant.
+                guard let text = try reader.string(place, "the id of a group of errors", orNull: false) else { break }
                 sweep.group = ErrorGroupID(text)
                 if sweep.group == nil {
                     reader.report(

@@ -179,7 +179,7 @@ extension Schemas {
             "queue": nullable(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"]),
             "task_type": nullable(["type": "string", "minLength": 1]),
             "age": seconds("Failed so long ago, or earlier.", upTo: Limits.horizonSeconds),
-            "group": described(nullable(errorGroup), "The `id` of a group of /api/errors."),
+            "group": described(errorGroup, "The `id` of a group of /api/errors."),
             "error": described(
                 nullable(string), "The type of the error, a part of its message, or the message of a group."),
         ],

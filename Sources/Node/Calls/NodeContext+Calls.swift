@@ -29,15 +29,17 @@ extension NodeContext {
 
     /// Asks all other nodes at once.
     ///
+    /// - Parameter isNew: nodes of an earlier version are not asked: see `canAsk`.
     /// - Returns: what they answer, and who does not.
     func callOthers<Request, Reply>(
-        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool = false
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
         let reachable = await told { [self] in $0(Set(peers.values.filter(isReachable))) }
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
             for (name, peer) in peers.sorted(by: { $0.key < $1.key }) {
                 group.addTask { [self] in
                     guard reachable.contains(peer) else { return (name, nil) }
+                    if isNew, await !canAsk(name) { return (name, nil) }
                     let answer = await self.call(call, request, of: peer, within: limit)
                     return (name, value(of: answer, at: .question, "\(name) is missing from a report"))
                 }
@@ -50,6 +52,9 @@ extension NodeContext {
             return (answers, missing.sorted())
         }
     }
+
+    /// Whether a node reads the newest questions. An earlier version would not even refuse them, and the asker would wait.
+    func canAsk(_ name: NodeName) async -> Bool { await told { [self] in past.canAsk(name, $0) } }
 
     /// Has `ask` called on the loop, and returns what it is told. It has to be told something, once.
     func told<Value: Sendable>(

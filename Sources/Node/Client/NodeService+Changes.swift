@@ -39,7 +39,8 @@ extension NodeService {
         request.filter.group = sweep.group
         // No two retries begin in one microsecond by chance.
         if !sweep.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
-        let (answers, missing) = await changeAll(.sweep, request, isCommitted: \.isCommitted)
+        let (answers, missing) = await changeAll(
+            .sweep, request, isNew: request.filter.isNew, isCommitted: \.isCommitted)
         var outcome = DeadLetterChangeOutcome(
             done: answers.reduce(0) { $0 + Int(clamping: $1.done) },
             left: answers.reduce(0) { $0 + Int(clamping: $1.left) }, missing: missing)
@@ -48,8 +49,11 @@ extension NodeService {
     }
 
     func cancelAll(_ query: TaskQuery, isTrial: Bool) async -> CancelAllOutcome {
-        let request = CancelAllRequest(isTrial: isTrial, filter: await listRequest(query, limit: 0))
-        let (answers, missing) = await changeAll(.recall, request, isCommitted: \.isCommitted)
+        let (filter, unsure) = await listRequest(query, limit: 0)
+        // Nobody knows what these serve, so nobody knows which tasks are meant.
+        guard unsure.isEmpty else { return CancelAllOutcome(cancelled: 0, requested: 0, next: nil, missing: unsure) }
+        let request = CancelAllRequest(isTrial: isTrial, filter: filter)
+        let (answers, missing) = await changeAll(.recall, request, isNew: filter.isNew, isCommitted: \.isCommitted)
         return CancelAllOutcome(
             cancelled: answers.reduce(0) { $0 + Int(clamping: $1.cancelled) },
             requested: answers.reduce(0) { $0 + Int(clamping: $1.requested) },
@@ -61,16 +65,17 @@ extension NodeService {
     ///
     /// - Returns: what they answer, and whose tasks may have been left out.
     private func changeAll<Request, Reply: LedgerAnswer>(
-        _ call: Call<Request, Reply>, _ request: Request, isCommitted: (Reply) -> Bool
+        _ call: Call<Request, Reply>, _ request: Request, isNew: Bool, isCommitted: (Reply) -> Bool
     ) async -> (answers: [Reply], missing: [NodeName]) {
-        let (answers, missing) = await callAll(call, request, within: .seconds(10))
+        let (answers, missing) = await callAll(call, request, within: .seconds(10), isNew: isNew)
         let moved = await uncovered(by: answers)
         let unsettled = answers.filter { !isCommitted($0.value) }.map(\.key)
         return (Array(answers.values), Set(missing + moved + unsettled).sorted())
     }
 
     func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview {
-        let (answers, missing) = await lookEverywhere(.groups, ListRequest(query, limit: 0), within: .seconds(5))
+        let request = ListRequest(query, limit: 0)
+        let (answers, missing) = await lookEverywhere(.groups, request, within: .seconds(5), isNew: request.isNew)
         return DeadLetterOverview(
             groups: answers.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
     }

@@ -41,13 +41,6 @@ extension NodeService {
         return nil
     }
 
-    /// Nodes of the first release never answer a question that they cannot read, and log a warning. So they are not asked.
-    func speaks(_ vocabulary: UInt64, _ name: NodeName) async -> Bool {
-        guard name != node.name else { return true }
-        let answer = await node.call(.status, (), at: name, within: Limits.vocabularyPatience)
-        return node.value(of: answer, at: .question, "\(name) is missing from a report")?.vocabulary ?? 0 >= vocabulary
-    }
-
     /// Waits until nobody goes by an earlier view.
     private func isInForce(_ view: View) async -> Bool {
         let began = node.now

@@ -26,7 +26,7 @@ extension NodeService {
 
     /// An owner that fails to answer once is not waited for again.
     private func ask(_ owner: NodeName, about ids: [TaskID]) async -> [WorkflowStanding] {
-        guard await speaks(Limits.vocabularyOfPast, owner) else { return [] }
+        guard await node.canAsk(owner) else { return [] }
         var standings: [WorkflowStanding] = []
         for start in stride(from: 0, to: ids.count, by: Limits.standings) {
             let part = Array(ids[start...].prefix(Limits.standings))

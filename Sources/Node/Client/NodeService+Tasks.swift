@@ -138,10 +138,10 @@ extension NodeService {
     /// - Returns: what they answer, and whose tasks are missing from it: who does not answer, and who owned a ledger that
     ///   nobody serves.
     func callAll<Request, Reply>(
-        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool = false
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
         async let mine = node.call(call, request, at: node.name, within: limit)
-        var (answers, missing) = await node.callOthers(call, request, within: limit)
+        var (answers, missing) = await node.callOthers(call, request, within: limit, isNew: isNew)
         answers[node.name] = node.value(of: await mine, at: .question, "\(node.name) is missing from a report")
         let view = node.view
         missing += (view?.ledgers ?? []).filter { !isAvailable($0, view) || answers[$0.primary.name] == nil }
@@ -153,11 +153,11 @@ extension NodeService {
     ///
     /// - Returns: as `callAll`. Missing is also who owns what is still changing owners.
     func lookEverywhere<Request, Reply: LedgerAnswer>(
-        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
         let began = node.now
         while true {
-            let (answers, missing) = await callAll(call, request, within: limit)
+            let (answers, missing) = await callAll(call, request, within: limit, isNew: isNew)
             let moved = await uncovered(by: answers)
             // Who does not answer is named, and not waited for again.
             if Set(missing).isSuperset(of: moved) || node.now - began > Limits.moverPatience {
@@ -197,8 +197,8 @@ extension NodeService {
 
     func tasks(_ query: TaskQuery) async -> TaskPage {
         // One more than a page, to see whether there is another.
-        let request = await listRequest(query, limit: query.limit + 1)
-        let (answers, missing) = await lookEverywhere(.list, request, within: .seconds(2))
+        let request = await listRequest(query, limit: query.limit + 1).request
+        let (answers, missing) = await lookEverywhere(.list, request, within: .seconds(2), isNew: request.isNew)
         // Beyond the newest place where one of them stopped, older tasks of its own are not known.
         let end = answers.values.compactMap(\.stoppedAt).max()
         let found = Self.newestWords(in: answers)
@@ -242,6 +242,11 @@ extension TaskRecord {
 }
 
 extension ListRequest {
+    /// It has a filter that an earlier version cannot read.
+    var isNew: Bool {
+        text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || isOfMessages != nil
+    }
+
     init(_ query: TaskQuery, limit: Int) {
         var statuses: UInt8 = 0
         for status in query.statuses { statuses |= 1 << status.rawValue }

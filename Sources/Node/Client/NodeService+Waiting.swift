@@ -20,7 +20,7 @@ extension NodeService {
     }
 
     private func unserved(among kinds: Set<TaskKind>, _ all: Everybody) -> Set<TaskKind> {
-        guard !kinds.isEmpty else { return [] }
+        guard !kinds.isEmpty, all.unsure.isEmpty else { return [] }
         let posted = Set((all.view?.settings.types ?? []).filter { $0.endpoint != nil }.map(\.name))
         let nodes = all.answers.map { name, status in
             (
@@ -36,12 +36,15 @@ extension NodeService {
     }
 
     /// The request for a query. For a reason that depends on who serves a type, owners are told what nobody does.
-    func listRequest(_ query: TaskQuery, limit: Int) async -> ListRequest {
+    ///
+    /// - Returns: also the nodes of which that is not known.
+    func listRequest(_ query: TaskQuery, limit: Int) async -> (request: ListRequest, unsure: [NodeName]) {
         var request = ListRequest(query, limit: limit)
-        guard let reason = query.waiting, reason.presumesServer || reason == .unserved else { return request }
-        let kinds = Set(waiting(await everybody()).filter { $0.reason == .unserved }.compactMap(\.kind))
+        guard let reason = query.waiting, reason.presumesServer || reason == .unserved else { return (request, []) }
+        let all = await everybody()
+        let kinds = Set(waiting(all).filter { $0.reason == .unserved }.compactMap(\.kind))
         request.unserved = Set(kinds.sorted().prefix(Limits.unservedKinds))
-        return request
+        return (request, all.unsure)
     }
 
     /// Gives tasks that nobody serves that reason, instead of their owner's.
@@ -82,6 +85,11 @@ extension NodeService {
         }
         return sums
     }
+}
+
+extension NodeService.Everybody {
+    /// Nodes at which any worker may ask, for all that is known: they are silent, or of an earlier version.
+    fileprivate var unsure: [NodeName] { Set(missing + answers.filter { $0.value.waiting == nil }.keys).sorted() }
 }
 
 extension [WaitingTasks] {

@@ -6,13 +6,14 @@ import ApusWire
 /// Errors by their cause, what came of running them again, and what needs somebody.
 extension NodeService {
     func errors(_ query: TaskQuery) async -> ErrorOverview {
-        let (answers, missing) = await lookEverywhere(.errors, ListRequest(query, limit: 0), within: .seconds(2))
+        let (answers, missing) = await lookEverywhere(
+            .errors, ListRequest(query, limit: 0), within: .seconds(2), isNew: true)
         let groups = answers.sorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
         return ErrorOverview(groups: groups, at: node.timestamp, missing: missing)
     }
 
     func outcome(of retry: RetryID) async -> RetryOutcome {
-        let (answers, missing) = await callAll(.retried, retry.number, within: Limits.statusPatience)
+        let (answers, missing) = await callAll(.retried, retry.number, within: Limits.statusPatience, isNew: true)
         return RetryOutcome(
             id: retry, counts: answers.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
     }
@@ -28,9 +29,7 @@ extension NodeService {
         let told = Set(breakers(all) + WorkerTrouble.hanging(notes(all).map(\.0)))
         facts.warnings = await cluster(all).warnings.filter { !told.contains($0) }
         let failing = facts.types.filter { $0.isFailing || !$0.breakers.isEmpty }
-        // A node of an earlier version never answers about errors, and `status` waits for this.
-        let isAnswered = all.answers.values.allSatisfy { $0.waiting != nil }
-        for type in failing.prefix(isAnswered ? Limits.explainedTypes : 0) {
+        for type in failing.prefix(Limits.explainedTypes) {
             facts.errors += await errors(TaskQuery(taskType: type.name)).groups.groups
         }
         return TroubleReport(troubles: facts.troubles, missing: all.missing)

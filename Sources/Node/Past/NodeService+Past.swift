@@ -48,8 +48,7 @@ extension NodeService {
         await withTaskGroup(of: (NodeName, Reply)?.self) { [node] group in
             for (name, request) in requests {
                 group.addTask {
-                    let canAsk: Bool = await node.told { node.past.canAsk(name, $0) }
-                    guard canAsk else { return nil }
+                    guard await node.canAsk(name) else { return nil }
                     let answer = await node.call(call, request, at: name, within: Limits.pastPatience)
                     let reply = node.value(
                         of: answer, at: .question, "\(name) is missing from an answer about the past")

@@ -110,7 +110,7 @@ final class PastKeeper: @unchecked Sendable {
 
     /// - Parameter sequence: up to which a ledger is committed; nil: the caller does not know.
     func commit(upTo sequence: (LedgerID) -> UInt64?) {
-        guard !uncommitted.isEmpty else { return }
+        guard uncommitted.values.contains(where: { !$0.isEmpty }) else { return }
         for ledger in uncommitted.keys.sorted() {
             if let committed = sequence(ledger) { commit(ledger, upTo: committed) }
         }

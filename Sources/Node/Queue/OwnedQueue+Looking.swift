@@ -35,7 +35,7 @@ extension OwnedQueue {
         }
         var search = TaskSearch(
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
-        search.readsPayloads = request.readsPayloads
+        search.reading = request.reading
         inSteps { [self] in
             let isOver = owner.search(&search, told: told)
             if isOver { answer(search.tasks, stoppedAt: search.stoppedAt) }

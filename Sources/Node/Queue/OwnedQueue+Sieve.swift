@@ -39,6 +39,8 @@ extension OwnedQueue {
 }
 
 extension ListRequest {
+    var reading: TaskSearch.Reading { readsPayloads ? .payloads : text != nil || group != nil ? .texts : .names }
+
     /// The filters that the record alone decides.
     func fits(_ record: TaskRecord, at now: Timestamp) -> Bool {
         guard statuses == 0 || statuses & (1 << record.status.rawValue) != 0,

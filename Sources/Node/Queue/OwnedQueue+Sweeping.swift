@@ -7,7 +7,9 @@ extension OwnedQueue {
     // MARK: Dead letters
 
     func sweep(_ request: DeadLetterChangeRequest, _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void) {
-        sweep(TaskOwner.Sweep(), request, Tally(began: node.timestamp, terms: owner.terms), reply)
+        let readsErrors = request.filter.error != nil || request.filter.group != nil
+        sweep(
+            TaskOwner.Sweep(readsErrors: readsErrors), request, Tally(began: node.timestamp, terms: owner.terms), reply)
     }
 
     /// A step: all at once would take too long.
@@ -62,7 +64,7 @@ extension OwnedQueue {
         #endif
         var search = TaskSearch(
             before: filter.before, since: filter.since, limit: 1, budget: filter.budget.map { max(1, Int($0)) })
-        search.readsPayloads = filter.readsPayloads
+        search.reading = filter.reading
         let fits = sieve(filter)
         let tally = Tally(began: node.timestamp, terms: owner.terms)
         var told = CancelAllReply(cancelled: 0, requested: 0, stoppedAt: nil, isCommitted: true)

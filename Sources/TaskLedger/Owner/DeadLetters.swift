@@ -74,7 +74,10 @@ extension TaskOwner {
         /// The newest one that was there when the sweep came to the ledger: those that fail again are not run again.
         fileprivate var end: DeadLetter?
 
-        public init() {}
+        /// Its filter reads the texts of errors, which may be long.
+        fileprivate let readsErrors: Bool
+
+        public init(readsErrors: Bool = false) { self.readsErrors = readsErrors }
 
         fileprivate mutating func count(isDone: Bool) { if isDone { done += 1 } else { left += 1 } }
     }
@@ -87,7 +90,7 @@ extension TaskOwner {
         _ sweep: inout Sweep, isPurge: Bool, at now: Instant, timestamp: Timestamp, request: () -> UInt64,
         where fits: (TaskRecord) -> Bool
     ) {
-        var rest = settings.tasksPerStep
+        var rest = sweep.readsErrors ? min(settings.tasksPerStep, Limits.lettersPerStep) : settings.tasksPerStep
         sweep.begun = []
         for index in ledgers.indices where sweep.ledger.map({ $0 <= ledgers[index].primary.id }) ?? true {
             if sweep.ledger != ledgers[index].primary.id {

@@ -5,12 +5,12 @@ import Testing
 /// the seed, and not all of it is noticed when it happens.
 @Suite struct SourceTests {
     private static let folders = [
-        "Primitives", "Membership", "Views", "TaskLedger", "WorkStealing", "Wire", "Journal", "Service", "Node",
+        "Primitives", "Membership", "Views", "TaskLedger", "WorkStealing", "Wire", "Journal", "Service", "Past", "Node",
     ]
     /// What stands on real parts, or tells of the real process, and is not simulated.
     private static let exempt = [
         "Node/Node.swift", "Node/Metering/ProcessFigures.swift", "Journal/DiskVolume.swift",
-        "Service/SharedLogLevel.swift", "Node/Storage/WorkFiles.swift",
+        "Service/SharedLogLevel.swift", "Node/Storage/WorkFiles.swift", "Node/Past/PastPlatform.swift",
     ]
 
     /// A word, and what to use instead.

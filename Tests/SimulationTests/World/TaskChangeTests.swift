@@ -74,7 +74,7 @@ import Testing
         let swept = Self.ask(colony, at: 2) {
             await $0.changeDeadLetters(DeadLetterChange(isPurge: false, error: "scripted"))
         }
-        #expect(swept == DeadLetterChangeOutcome(done: 25, left: 0, missing: []))
+        #expect(swept?.done == 25 && swept?.left == 0 && swept?.missing == [] && swept?.retry?.count == 25)
         #expect(colony.until(.seconds(10)) { colony.world.observations.runs.count == 50 })
         colony.world.run(for: .seconds(1))
         let all = Self.ask(colony, at: 0) { await $0.changeDeadLetters(DeadLetterChange(isPurge: true)) }

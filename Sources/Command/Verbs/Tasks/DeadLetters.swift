@@ -120,11 +120,13 @@ extension DeadLetters {
             guard let id else {
                 throw CommandFailure("this node is of a version that does not tell the outcome of a retry")
             }
+            var silences = 0
             while true {
                 let (outcome, _) = try await sweep.client.client().ask(
                     .get, "/api/dead-letters/retries/\(id)", as: RetryDocument.self)
-                // A node that is only slow may answer the next time. One that is gone is soon missed no more.
-                guard outcome.open == 0, outcome.unknown == 0 || outcome.missing.isEmpty else {
+                // A node that is only slow may answer the next time. One of an earlier version never does.
+                silences = outcome.unknown > 0 && !outcome.missing.isEmpty ? silences + 1 : 0
+                guard outcome.open == 0, silences == 0 || silences > 25 else {
                     try await Task.sleep(for: .milliseconds(200))
                     continue
                 }

@@ -5,12 +5,25 @@ public import ApusPrimitives
 /// It goes through all ledgers of a node at once, from the newest task to the oldest. So wherever it stops, it has left out
 /// nothing that is newer.
 public struct TaskSearch: Sendable {
+    /// What a filter reads of a task. Each `Limits.bytesPerLook` of it count as one more task.
+    public enum Reading: Sendable {
+        case names
+        /// Also errors and metadata.
+        case texts
+        case payloads
+
+        fileprivate func bytes(of record: TaskRecord) -> Int {
+            guard self != .names else { return 0 }
+            return record.spec.cost - (self == .texts ? record.spec.payload.count : 0)
+                + (record.failure?.message.utf8.count ?? 0)
+        }
+    }
+
     private let limit: Int
     private let since: Timestamp?
     /// How many more may be looked at.
     private var budget: Int
-    /// Payloads are read, so each `Limits.payloadBytesPerLook` of them count as one more task.
-    public var readsPayloads = false
+    public var reading = Reading.names
     /// The last one that was looked at, or where to begin: what is older comes next.
     fileprivate private(set) var place: TaskID?
     /// Newest first.
@@ -43,7 +56,7 @@ public struct TaskSearch: Sendable {
 
     /// - Returns: as how many tasks it counts.
     fileprivate mutating func look(at record: TaskRecord, told: (TaskRecord) -> TaskRecord?) -> Int {
-        let cost = 1 + (readsPayloads ? record.spec.payload.count / Limits.payloadBytesPerLook : 0)
+        let cost = 1 + reading.bytes(of: record) / Limits.bytesPerLook
         budget -= cost
         place = record.id
         if let record = told(record) { tasks.append(record) }
@@ -86,7 +99,7 @@ extension Limits {
     /// Tasks that one step of a search looks at: clients may search all the time.
     static let searchedPerStep = 500
     /// So a page reads 16 MB of each owner.
-    static let payloadBytesPerLook = 320
+    static let bytesPerLook = 320
 }
 
 extension TaskID {

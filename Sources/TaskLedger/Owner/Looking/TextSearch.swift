@@ -3,11 +3,20 @@ public import ApusPrimitives
 /// A text that somebody looks for in tasks. Letters of either case count as equal.
 public struct TextSearch: Sendable {
     private let needle: [UInt8]
+    /// For each beginning of the needle, the length of the longest shorter one with which it ends.
+    private let borders: [Int]
     private let isASCII: Bool
     private let mayBeID: Bool
 
     public init(_ text: String) {
         needle = Array(text.lowercased().utf8)
+        var borders = [0]
+        for byte in needle.dropFirst() {
+            var length = borders[borders.count - 1]
+            while length > 0, needle[length] != byte { length = borders[length - 1] }
+            borders.append(needle[length] == byte ? length + 1 : 0)
+        }
+        self.borders = borders
         isASCII = needle.allSatisfy { $0 < 0x80 }
         mayBeID = needle.count >= Self.idBeginning && text.allSatisfy { $0.isHexDigit || $0 == "-" }
     }
@@ -52,17 +61,16 @@ public struct TextSearch: Sendable {
         return lowered.withUTF8(contains)
     }
 
+    /// Reads each byte once (Knuth, Morris and Pratt): a payload may be a megabyte of one letter.
     private func contains(_ bytes: UnsafeBufferPointer<UInt8>) -> Bool {
-        var start = 0
-        while start + needle.count <= bytes.count {
-            var length = 0
-            while length < needle.count {
-                let byte = bytes[start + length]
-                guard needle[length] == (byte &- 0x41 < 26 ? byte | 0x20 : byte) else { break }
-                length += 1
-            }
+        guard bytes.count >= needle.count else { return false }
+        guard !needle.isEmpty else { return true }
+        var length = 0
+        for byte in bytes {
+            let byte = byte &- 0x41 < 26 ? byte | 0x20 : byte
+            while length > 0, needle[length] != byte { length = borders[length - 1] }
+            if needle[length] == byte { length += 1 }
             if length == needle.count { return true }
-            start += 1
         }
         return false
     }

@@ -156,6 +156,8 @@ class SearchRoutes(Answering):
             elif name == "all":
                 if reader.boolean(value, place) is False:
                     reader.report(place, "must be true, or be left out")
+            elif name == "group":
+                raise NotInMemory("groups of errors")
             elif name == "age":
                 age = reader.seconds(value, place, HORIZON)
                 given[name] = None if age is None else age / 1000
