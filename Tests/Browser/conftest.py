@@ -144,11 +144,12 @@ class Page:
         try:
             yield
         except AssertionError as error:
-            raise AssertionError(f"{error}; the page has: {self.text('main')[:3000]}; {self.errors()}") from None
+            raise AssertionError(f"{error}; the page has: {' '.join(self.text('main').split())[:1500]}; {self.errors()}") from None
 
     def click(self, words, within="main"):
         """The first link or button that begins so, once it is there."""
-        script = """const found = [...document.querySelectorAll(`${arguments[1]} :is(a, button)`)].find(e => e.innerText.trim().startsWith(arguments[0]));
+        script = """const found = [...document.querySelectorAll(`${arguments[1]} :is(a, button)`)]
+                .find(e => e.innerText.trim().startsWith(arguments[0]));
             found?.click();
             return Boolean(found)"""
         with self.telling():

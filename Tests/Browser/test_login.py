@@ -14,12 +14,14 @@ class Guarded:
     """One node that was given an operator's token, and started again to want one."""
 
     def __init__(self, folder):
-        with socket.socket() as http, socket.socket() as peer:
-            for taken in (http, peer):
+        with socket.socket() as http, socket.socket() as peer, socket.socket() as wall:
+            for taken in (http, peer, wall):
                 taken.bind(("127.0.0.1", 0))
-            places = [f"127.0.0.1:{taken.getsockname()[1]}" for taken in (http, peer)]
+            places = [f"127.0.0.1:{taken.getsockname()[1]}" for taken in (http, peer, wall)]
         self.url = f"http://{places[0]}"
-        self.command = [BINARY, "node", "--http", places[0], "--peer", places[1], "--data", folder / "data", "--log-level", "error"]
+        self.wall = f"http://{places[2]}"
+        self.command = [BINARY, "node", "--http", places[0], "--peer", places[1], "--read-only", places[2], "--data", folder / "data",
+                        "--log-level", "error"]
         self.token = ""
 
     def start(self, *options):
@@ -74,6 +76,30 @@ def test_it_asks_for_a_token_and_again_when_that_is_revoked(guarded, page):
     assert not page.find("#submit")[0].is_displayed() and not page.driver.get_cookies()
     guarded.verb("revoke", "ada")
     until(lambda: "revoked" in page.text(".login"), "the page asks again")
+    assert page.errors() == []
+
+
+def test_who_may_only_watch_sees_numbers_and_is_told_what_the_rest_takes(guarded, page):
+    page.open(guarded.url, f"#token={guarded.verb('add', 'wall', '--scopes', 'watch')}")
+    try:
+        for place, words in {"#now": "Waiting: 0", "#types": "Done per minute", "#workers": "No worker", "#tasks": "read", "#failed": "read"}.items():
+            page.go(place)
+            page.says("main [role=alert]" if words == "read" else "main", words)
+        assert page.errors() == []
+    finally:
+        page.script("sessionStorage.clear()")
+
+
+def test_the_address_for_reading_has_the_search_and_no_buttons(guarded, page):
+    task = json.dumps({"task_type": "fail", "payload": {"message": "no such order"}, "max_retries": 0}).encode()
+    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {guarded.token}"}
+    urllib.request.urlopen(urllib.request.Request(f"{guarded.url}/api/tasks?wait=20", task, headers), timeout=30).close()
+    page.open(guarded.wall, f"#token={guarded.token}")
+    for place, words in {"#tasks?text=SUCH": "no such order", "#failed": "1 dead letter", "#queues/default": "In the last minute",
+                         "#types/fail": "Served by"}.items():
+        page.go(place)
+        page.says("main", words)
+        assert {button.text for button in page.find("main button") if button.is_displayed()} <= {"As a table", "Copy"}, place
     assert page.errors() == []
 
 

@@ -72,7 +72,7 @@ function navigation() {
 
 function press(event) {
   if (pass.locked || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
-  if (event.target.closest("input, select, textarea")) return event.key === "Escape" && (event.preventDefault(), event.target.blur());
+  if (event.target.closest("input:not([type=checkbox]), select, textarea")) return event.key === "Escape" && (event.preventDefault(), event.target.blur());
   // Single letters can be switched off, since speech input may type them by mistake.
   if (event.key.length === 1 && localStorage.getItem("letters") === "no") return;
   const goal = performance.now() - prefix < 1500 && pages.find(p => p.key.includes(event.key));

@@ -34,10 +34,10 @@ export default {
   name: "failed", also: ["errors"], title: "Errors", key: "ef",
   open(main, route, app) {
     const sweep = (verb, group) => () => act.sweep(verb, {...filter(errors.view.query), ...group?.choice}, group && cause(group));
-    const failed = () => errors.view.state.items?.length === errors.view.state.count ? errors.view.state.items?.reduce((n, e) => n + e.failed, 0) : null;
+    const failed = ({items, count} = errors.view.state) => items && items.length === count ? sum(items, e => e.failed) : null;
     const sweeps = () => failed() !== 0 && [button("Retry all", sweep("retry")), button("Purge all", sweep("purge"), "quiet")];
     const letters = list(app, {
-      ...ofTasks(app), page: "failed", noun: "dead letter", head: head("Failed for good"), keys: {r: task => act.retry([task])}, sweeps, total: failed,
+      ...ofTasks(app), page: "failed", noun: "dead letter", head: head("Failed for good"), keys: {r: task => act.retry([task])}, sweeps, total: () => failed(),
       source: paged("tasks", (ask, query, more) => ask("/api/dead-letters", {...filter(query), ...more}), {again: again(), fits: task => task.status === "failed"}),
       tools: tasks => [["Retry", tasks.filter(act.again), act.retry], ["Purge", tasks.filter(act.again), act.purge]],
       empty: () => [h("h2", "Nothing has failed for good"), h("p", "What does is kept here for 30 days, with its payload and its history.")],
@@ -49,7 +49,7 @@ export default {
       page: "failed", noun: "error", id: e => e.id, source: whole(groups, {words: null, size: 10}), keys: {r: e => sweep("retry", e)()}, sweeps,
       fields: [["error", "Part of an error"], ["queue", "Queue", "queue"], ["type", "Type", "type"]], empty: () => h("h2", "No attempt has failed lately"),
       columns: [
-        col("main tall", "Error", (e, query) => [to("failed", cause(e), changed(query, e.choice)), h("div.second", e.task_type, e.place && `, ${e.place}`)]),
+        col("main tall", "Error", (e, query) => [to("failed", cause(e), changed(query, e.choice)), h("div.second.cut", e.task_type, e.place && `, ${e.place}`)]),
         col("num", "Failed", e => h("b", number(e.failed)), "failed", e => e.failed),
         col("num", "Retrying", e => e.retrying ? to("tasks", number(e.retrying), {group: e.id, waiting: "retrying"}) : number(e.retrying), "retrying", e => e.retrying),
         col("", "Since", e => since(e.first), "since", e => Date.parse(e.first)), col("less", "Last", e => time(e.last), null, e => Date.parse(e.last)),

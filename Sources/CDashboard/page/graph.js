@@ -8,6 +8,8 @@ const WIDE = 184, HIGH = 52, X = WIDE + 40, Y = HIGH + 14;
 export const parts = ({completed, failed, cancelled, running, waiting}) => Object.entries({completed, failed, cancelled, processing: running, waiting}).filter(([, n]) => n);
 export const counts = steps => parts(steps).map(([status, n]) => `${number(n)} ${word(status)}`).join(", ");
 
+export const undoes = ({role}) => role === "compensation" ? "undo " : "";
+
 const status = ({steps, tasks}) => steps.total === 1 ? tasks[0].status : steps.failed ? "failed" : steps.running ? "processing" : steps.waiting ? "blocked" : steps.completed ? "completed" : "cancelled";
 
 // An older node tells tasks, and no boxes: each of the first 200 steps is one. Parents come before their children there.
@@ -33,8 +35,8 @@ export function graph(boxes, link, marked) {
   return h("div.graph", {style: size, role: "group", "aria-label": "Graph of the steps"},
     svg("svg", {"aria-hidden": "true"}, boxes.filter(box => box.role === "step").map(box => box.after.map(from => line(from, box.index)))),
     columns.flat().map(box => {
-      const {index, name, role, steps, tasks} = box, many = steps.total > 1, about = many ? counts(steps) : `${word(status(box))}, ${{compensation: "undone by ", callback: "at the end: "}[role] ?? ""}${box.task_type}`;
+      const {index, name, steps, tasks} = box, many = steps.total > 1, about = many ? counts(steps) : `${word(status(box))}, ${box.task_type}`;
       return h(`a.box.${status(box)}.${many ? "many" : "one"}`, {key: index, href: link(box), title: `${name}: ${about}`, "aria-current": !many && tasks[0].id === marked && "true",
-        style: {left: `${place[index][0]}px`, top: `${place[index][1]}px`}}, shape(status(box)), h("b.cut", many && `${number(steps.total)} × `, name), h("span.cut", about));
+        style: {left: `${place[index][0]}px`, top: `${place[index][1]}px`}}, shape(status(box)), h("b.cut", many && `${number(steps.total)} × `, undoes(box), name), h("span.cut", about));
     }));
 }

@@ -3,7 +3,6 @@
 import {button, clock, dialog, enter, h, home, hour, live, notice, now, number, on, pass, pause, plural, renewTimes, say, seconds, server, shape, show,
   sum} from "./kit.js";
 
-const help = h("a", {href: "#nodes?missing"}, "What to do");
 const last = () => hour(live.at ?? now()), age = () => (performance.now() - live.heard) / 1000;
 
 // [state whose shape it has, sentence, whether there is something to do]
@@ -35,7 +34,7 @@ export function header(bar) {
     const [kind, sentence, trouble] = health(), gone = moved?.gone && performance.now() - moved.at < 12000 && live.members.find(m => m.name === moved.from);
     const from = gone ? `${moved.from} ${!gone.ready ? "is gone" : live.sample?.nodes[moved.from] ? "is back" : "does not answer"}; now ` : "", {paused} = live;
     const warnings = [...live.warnings, ...live.notices];
-    show(bar, h("p.sentence", shape(kind), h("span", sentence), trouble && help.cloneNode(true)),
+    show(bar, h("p.sentence", shape(kind), h("span", sentence), trouble && h("a", {href: "#nodes?missing"}, "What to do")),
       warnings.length > 0 && button(plural(warnings.length, "warning"), () => { dialog({title: "Warnings", body: warnings.map(w => notice(w))}); }, "small"),
       server.base !== home && h("a.button.small", {href: `${server.base}/${location.hash}`}, `Open at ${server.name}`),
       h("span.second.source", paused ? `Paused at ${last()}` : server.name && `${from}listening to ${server.name}, ${age().toFixed(1)} s ago`),

@@ -73,7 +73,7 @@ export function list(app, {page, noun, source, fields = [], chips, tools, sweeps
     card.ariaBusy = !items && !failure || null;
     if (items || failure) table.show(items ?? [], view.order());
     table.element.hidden = !items && Boolean(failure);
-    show(foot, items && (items.length || pages.length || until || note || missing?.length) > 0 && h("footer.foot", dim(count > items.length ? `${items.length} of ${plural(count, noun)}` : plural(items.length, noun),
+    show(foot, items && Boolean(items.length || pages.length || until || note || missing?.length) && h("footer.foot", dim(count > items.length ? `${items.length} of ${plural(count, noun)}` : plural(items.length, noun),
       until && `, ${busy ? "searching" : "searched"} back to ${moment(until)}`, missing?.length > 0 && `, without those of ${missing.join(", ")}`, note),
     pages.map(([title, changes, key]) => h("a.button", {href: link(page, changed(query, changes)), "data-key": key}, title))));
   }

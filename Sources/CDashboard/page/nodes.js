@@ -1,6 +1,6 @@
 // The nodes: who they are, what their slots run, what their disks keep; and what to do without a majority.
 
-import {button, bytes, col, dim, facts, get, h, head, label, lasted, list as listed, live, notice, number, on, plural, problem, repeat, running, seconds, send, show, sure, table, time, to,
+import {button, bytes, col, dim, facts, get, h, head, label, lasted, list as listed, live, number, on, plural, problem, repeat, running, seconds, send, show, sure, table, time, to,
   toast, whole} from "./kit.js";
 
 const words = {alive: "alive", suspect: "does not answer", dead: "gone", left: "has left", joining: "joins", absent: "absent"};
@@ -26,8 +26,7 @@ function gone(m) {
   const taken = live.cluster.takeovers.filter(t => t.from === m.name && Date.parse(t.at) > Date.parse(m.since) - 60000), was = last.get(m.name);
   return [facts([["State", [state(m), " since ", time(m.since)]], ["For clients", h("code", m.http)],
     ["It last had", was && `${number(was.open)} open, ${running(was)} running`], ["Since its start", was && `${number(was.done)} done, ${number(was.failed)} failed`]]),
-  taken.length > 0 && table(["Its tasks are at", "Taken over", "Were running", "Still open"], taken.map(t => [to(["nodes", t.to], t.to), ...[t.recovered, t.was_running, t.left].map(number)])),
-  m.state === "dead" && notice("Start it again with its disk, and it is a member as before.")];
+  taken.length > 0 && table(["Its tasks are at", "Taken over", "Were running", "Still open"], taken.map(t => [to(["nodes", t.to], t.to), ...[t.recovered, t.was_running, t.left].map(number)]))];
 }
 
 function details(m, worker) {

@@ -28,7 +28,6 @@ export function link(path, query = {}) {
 }
 
 export const to = (path, words, query) => h("a", {href: link(path, query)}, words);
-export const close = href => h("a.button.quiet", {href, "aria-label": "Close"}, "×");
 
 export const away = (path, words, query) => h("a.button.small", {href: link(path, query)}, words);
 

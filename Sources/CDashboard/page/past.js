@@ -28,7 +28,7 @@ const kinds = {
 
 // `page`: its path in addresses. `filter`: what the history is asked with. `told(answer, span, ask)` gets each answer.
 export function past(page, filter, names, told) {
-  const query = () => new URLSearchParams(location.hash.split("?")[1]), bar = h("div.chips.spans", {role: "group", "aria-label": "Span"});
+  const query = () => new URLSearchParams(location.hash.split("?")[1]), bar = h("div.chips", {role: "group", "aria-label": "Span"});
   const zoom = at => { const {name} = span(query()); if (name !== "hour") location.hash = link(page, changed(query(), around(at, name === "week" ? "day" : "hour"))); };
   const plots = names.map(name => { const [title, kind, format, least] = kinds[name]; return plot({title, kind, format, least, zoom}); });
   const renew = repeat(5000, async ask => {

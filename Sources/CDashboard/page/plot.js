@@ -28,7 +28,7 @@ export function spark(kind, values) {
   return svg(`svg.spark.${kind}`, {viewBox: "0 0 120 32", preserveAspectRatio: "none", "aria-hidden": "true"}, curve(values, i => i * 120 / (values.length - 1), v => 30 - v / most * 27, 32));
 }
 
-const RIGHT = 16, LEFT = 16, TOP = 12, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE = 60000;
+const LEFT = 16, TOP = 12, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE = 60000;
 
 // The next round number, so that the axis does not change with each sample.
 const round = n => { const p = 10 ** Math.floor(Math.log10(n)); return [1, 2, 3, 4, 6, 8, 10].map(f => f * p).find(v => v >= n * 0.999); };
@@ -49,7 +49,7 @@ export function plot({title, kind, format, least, zoom}) {
   }
 
   function picture({values, from, step, marks}) {
-    const last = values.length - 1, most = round(Math.max(least, ...values.filter(known))), right = width - RIGHT, place = at => x((at - from) / step);
+    const last = values.length - 1, most = round(Math.max(least, ...values.filter(known))), right = width - LEFT, place = at => x((at - from) / step);
     const x = i => LEFT + i / last * (right - LEFT), y = v => LOW - v / most * (LOW - TOP), i = Math.max(0, Math.min(last, Math.round((pointer - LEFT) / (right - LEFT) * last)));
     const tick = MINUTE * [2, 5, 10, 15, 30, 120, 180, 360, 720, 1440, 2880, 5760].find(n => place(from + n * MINUTE) - LEFT > 76 || n > 3000), zone = clock.utc ? 0 : new Date(from).getTimezoneOffset() * MINUTE;
     const ticks = Array.from({length: 20}, (_, i) => (Math.ceil((from - zone) / tick) + i) * tick + zone).filter(at => place(at) > LEFT + 16 && place(at) < right - 16);

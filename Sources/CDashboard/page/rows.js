@@ -2,7 +2,7 @@
 
 import {h, show} from "./dom.js";
 import {number} from "./format.js";
-import {attempt, close} from "./parts.js";
+import {attempt} from "./parts.js";
 import {atEnd, life} from "./state.js";
 
 const controls = "a[href], button, input";
@@ -25,9 +25,11 @@ export function rows({label, columns, id, select, keys = {}, kind = () => "", em
   table.hidden = true;
   body.addEventListener("focusin", event => { place = event.target; stop(); });
 
+  // The tab stop is where the focus was last, or else in the first row.
   function stop() {
-    if (!body.contains(place)) place = body.querySelector("a[href]") ?? body.querySelector(controls);
-    for (const control of body.querySelectorAll(controls)) control.tabIndex = control === place ? 0 : -1;
+    const now = body.contains(place) ? place : body.querySelector("a[href]") ?? body.querySelector(controls);
+    for (const control of body.querySelectorAll(controls)) control.tabIndex = control === now ? 0 : -1;
+    return now;
   }
 
   function draw() {
@@ -97,7 +99,7 @@ export function rows({label, columns, id, select, keys = {}, kind = () => "", em
     },
     clear: () => choose(items ?? [], false),
     mark(k) { marked = k; draw(); },
-    focus: () => place?.focus(),
+    focus: () => stop()?.focus(),
   };
 }
 
@@ -116,7 +118,7 @@ export function beside(split, table, make) {
       id = now;
       split.classList.toggle("split", Boolean(id));
       if (panel) {
-        panel.querySelector("header").append(close(back));
+        panel.querySelector("header").append(h("a.button.quiet", {"aria-label": "Close"}, "×"));
         split.append(panel);
         // In narrow windows it takes the place of the list.
         if (!split.firstChild.offsetParent) {

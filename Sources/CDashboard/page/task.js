@@ -37,7 +37,7 @@ function timeline(events, told) {
     const {end = "running", message} = a, wait = drawn(a) * percent, width = a.ran * percent, from = place, news = message !== told && message;
     place += wait + width;
     told = message ?? told;
-    return h(`div.attempt.${end === "completed" ? end : end === "running" ? "processing" : "failed"}.${end}`, h("span", a.node ?? "–"),
+    return h(`div.attempt.${end === "completed" ? end : end === "running" ? "processing" : "failed"}.${end}`, h("span.cut", {title: a.node}, a.node ?? "–"),
       track(from + wait, width, h("i", {class: a.waited > most ? "waited long" : "waited", style: {left: `${from}%`, width: `${wait}%`}})),
       h("span", h("b", seconds(a.ran / 1000)), ` ${words[end] ?? end}`), news && h("span.said", news));
   }), h("p.axis", h("span", hour(spans[0].since)), h("span", last.to ? hour(last.to) : "now")));

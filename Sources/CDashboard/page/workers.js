@@ -25,7 +25,7 @@ export default {name: "workers", title: "Workers", key: "o", open(main, route, a
   }
   return alone(main, "Workers", list(app, {
     page: "workers", noun: "worker", source: whole(read, {words: w => [w.name, w.host, w.app, w.task_types]}),
-    fields: [["text", "Part of a name, host, version"], ["type", "Type", "type"], ["host", "Host"], ["version", "Version"]],
+    fields: [["text", "Part of a name, host, version"], ["type", "Type", "type"]],
     chips: () => [{title: "all", set: {state: null}, count: known.length}, ...Object.entries(states).map(([state, fits]) => ({title: state, set: {state}, count: known.filter(fits).length}))],
     empty: () => [h("h2", "No worker has asked for tasks"), h("p", "Nodes run their own types. Programs of yours run the others:"), shell("python3 -m apus worker tasks")],
     columns: [

@@ -1,7 +1,7 @@
 // Workflows: their list with what holds each up, and one as a graph with its steps below.
 
-import {alone, button, can, col, dim, h, iso, label, lasted, link, list, made, now, number, paged, problem, repeat, send, shell, show, state, sure, time, to, whole, word} from "./kit.js";
-import {boxed, counts, graph, parts} from "./graph.js";
+import {alone, button, can, col, dim, h, iso, label, lasted, link, list, made, now, number, paged, problem, repeat, send, shell, show, state, sum, sure, time, to, whole, word} from "./kit.js";
+import {boxed, counts, graph, parts, undoes} from "./graph.js";
 import {track} from "./task.js";
 import {after, again, created, fits, keys, ofTasks, says, standing, tools} from "./tasks.js";
 
@@ -28,7 +28,7 @@ export function flowList(app, messages) {
 
 function flow(main, id, app) {
   const head = h("div.body"), picture = h("div.picture"), page = ["workflows", id], begin = made(id), names = new Map();
-  let marked, end;
+  let marked, named;
   const at = date => date ? new Date(date) - begin : now() - begin;
   async function read(ask, query, more) {
     const answer = await ask("/api/tasks", {workflow: id, task_type: query.get("type"), status: query.get("status"), text: query.get("text"), created_after: iso(begin), ...more});
@@ -40,10 +40,9 @@ function flow(main, id, app) {
     ...can("workflows") ? {source: paged("tasks", read, {again: again(), fits}), fields: [["text", "Part of an id, error, metadata"]], chips: chips("pending,scheduled,blocked", "processing", "failed", "completed")}
       : {source: whole(async ask => (await ask(page)).tasks, {words: null})},
     columns: [
-      standing, col("first", "Step", (task, query) => [to([...page, task.id], label(task.ref ?? names.get(task.id) ?? task.id.slice(-8)), query), h("span.remark", label(task.task_type))]),
+      standing, col("first", "Step", (task, query) => [to([...page, task.id], label(names.get(task.id) ?? task.id.slice(-8)), query), h("span.remark", label(task.task_type))]),
       col("less ran-at", "When it ran", ({status, started_at: from, finished_at: to}) => {
-        const percent = 100 / Math.max(1, end ??= Math.max(...steps.view.state.items.map(task => at(task.finished_at))));
-        queueMicrotask(() => end = null);
+        const percent = 100 / Math.max(1, ...steps.view.state.items?.map(task => at(task.finished_at)) ?? []);
         return from && (to || status === "processing") && h(`div.${status}`, track(at(from) * percent, (at(to) - at(from)) * percent));
       }), says,
     ],
@@ -52,10 +51,13 @@ function flow(main, id, app) {
   const open = ({steps, tasks, task_type: type}) => steps.total > 1 ? link(page, {type, status: steps.failed > 0 && "failed"}) : link([...page, tasks[0].id]);
   const renew = repeat(1000, async ask => {
     const doc = await ask(can("workflows") ? [...page, "graph"] : page), {name, status, steps = doc.progress, boxes = boxed(doc)} = doc;
-    for (const task of boxes.flatMap(box => box.tasks)) names.set(task.id, task.name);
     show(head, h("header.about", h("h1", name ?? id), told(status), dim(time(begin), `, ${counts(steps)}`), status === "running" && h("span.tools", button("Cancel", cancel))),
       shares(steps), doc.held_by && h(steps.failed ? "p.alarm" : "p", steps.failed ? "" : "Held up by ", held(doc)));
     show(picture, graph(boxes, open, marked));
+    // Only the whole workflow has the names of all steps: it is asked for when there are new ones.
+    const size = sum(boxes, box => box.steps.total);
+    if (named !== size) for (const task of (await ask(page)).tasks) names.set(task.id, undoes(task) + task.ref);
+    named = size;
   }, error => show(head, problem(error)));
   main.append(h("section.card", head, picture), steps.bar, steps.element);
   return to => {
