@@ -112,7 +112,7 @@ struct StatusReport {
         // The others are among the warnings.
         for trouble in troubles where !["cluster", "breaker_open", "stuck"].contains(trouble.name) {
             let seconds = trouble.since.map { max(0, now.timeIntervalSince1970 - Double($0.milliseconds) / 1000) }
-            let text = "needs somebody\(seconds.map { " since \(age($0))" } ?? ""): \(clipped(trouble.text, 400))"
+            let text = "needs somebody\(seconds.map { " for \(age($0))" } ?? ""): \(clipped(trouble.text, 400))"
             lines += wrapped(text, width: width).map { terminal.paint($0, .yellow) }
         }
         return lines
