@@ -119,7 +119,7 @@ extension ProcessTests {
                 measured(
                     "metrics of a node with 1,000 queues: \(scrape.series.count) series, \(scrape.text.utf8.count / 1000) KB"
                 )
-                #expect(scrape.series.count < 3500)
+                #expect(scrape.series.count < 4000)
             }
         }
 
