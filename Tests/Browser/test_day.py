@@ -256,6 +256,23 @@ def test_which_deploy_made_the_mails_fail(shop, page, span):
     assert page.errors() == []
 
 
+def test_a_column_sorts_and_limits_of_a_type_can_be_undone(shop, page):
+    page.open(shop.url, "#queues")
+    page.row("pages")
+    next(head for head in page.find("th") if head.text == "Waiting").click()
+    until(lambda: [row.split()[0][:9] for row in page.rows()[:2]] == ["pages", "customers"], "the queues in which most wait")
+    assert page.driver.current_url.endswith("#queues?sort=waiting")
+    settings = lambda: next(t["settings"] for t in shop.ask("/api/task-types")["task_types"] if t["name"] == "export")
+    page.go("#types/export")
+    until(lambda: page.find("[name=failures]"), "the limits")
+    page.find("[name=failures]")[0].send_keys("7")
+    page.click("Save")
+    until(lambda: settings()["breaker"] == {"failures": 7, "rest": 30}, "the breaker is set")
+    page.says(".facts", "Breaker closed")
+    page.click("Undo", "#toasts")
+    until(lambda: settings()["breaker"] is None, "it is taken back")
+
+
 def test_a_trouble_has_a_line_until_it_is_mended(shop, page):
     shop.cluster.submit([{"task_type": "http", "queue": "hooks", "payload": {}, "max_retries": 0}] * 25)
     page.open(shop.url)
@@ -296,6 +313,7 @@ def test_each_view_fits_its_window(shop, page, width, theme):
         page.go(place)
         until(lambda words=words: words in page.script(LOADED), place)
         assert page.script(FAULTS) == [], place
+        assert not re.search(r"\b(null|undefined|NaN|false)\b", page.text("main")), place
     ground = page.script("return getComputedStyle(document.body).backgroundColor")
     assert (int(re.findall(r"\d+", ground)[0]) < 128) == (theme == "dark")
     assert page.errors() == []

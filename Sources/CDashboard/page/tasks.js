@@ -20,7 +20,7 @@ export const named = page => col("main", "Type", (task, query) => [to([page, tas
 
 function outcome(task) {
   const {status, error, progress, attempt, started_at: start, finished_at: end, run_at: due} = task, ran = start && lasted(start, end);
-  if (status === "processing") return `for ${ran} at ${task.worker}${progress ? `, ${percent(progress.fraction)} ${progress.note ?? ""}` : ""}`;
+  if (status === "processing") return `${ran ? `for ${ran}` : "begins"} at ${task.worker ?? "–"}${progress ? `, ${percent(progress.fraction)} ${progress.note ?? ""}` : ""}`;
   if (status === "completed") return `took ${ran ?? "no time"}${attempt > 1 ? `, try ${attempt}` : ""}${task.worker ? ` at ${task.worker}` : ""}`;
   if (!act.waits(task)) return error ? cause(error) : "";
   return {paused: "its queue is paused", limit: "its queue or type is at a limit", breaker: "too many of its type have failed", unserved: "no worker runs its type", moving: "for some seconds"}[task.waiting]
