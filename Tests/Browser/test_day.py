@@ -82,7 +82,8 @@ def tab_to(page, words):
 
 def test_an_order_that_does_not_arrive_is_found_and_its_reason_told(shop, page):
     page.open(shop.url)
-    page.press("/", "4711", Keys.ENTER)
+    page.press("/", "order A-4711", Keys.ENTER)
+    page.click("Try order=A-4711")
     page.row("paused", "order=A-4711", "its queue is paused")
     page.press("j", Keys.ENTER)
     page.says(".panel", "Resume its queue")
@@ -232,11 +233,10 @@ def test_messages_hide_no_workflow_and_its_failed_step_is_near(shop, page):
 
 def test_what_was_slow_last_night(shop, page):
     page.open(shop.url)
-    page.press("g", "y")
-    page.row("backup")
+    page.says(".figures", "last night")
     tab_to(page, "last night")
     page.press(Keys.ENTER)
-    until(lambda: page.rows() and re.match(r"report .* at (\w+ )?21:\d\d", page.rows()[0].strip()), "what was slower than usual comes first")
+    until(lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()), "what was slower than usual comes first")
     page.press("j", Keys.ARROW_RIGHT, Keys.ENTER)
     page.says("main h1", "report")
     page.says(".chip[aria-current]", "hour")

@@ -18,7 +18,7 @@ import nodes from "./nodes.js";
 // All are loaded at the start: once their node is dead, nothing can be loaded from there.
 const pages = [now, tasks, failed, queues, types, workflows, workers, plans, nodes];
 
-// Phones show these pages below, and the others behind "More".
+// Phones show these below.
 const icons = {
   now: "M3 12h4l2.5-7 5 14 2.5-7h4", tasks: "M4 6h.1M8 6h12M4 12h.1M8 12h12M4 18h.1M8 18h12", failed: "M5 5h14v14H5zM9 9l6 6M15 9l-6 6",
   queues: "M3 7h18M3 12h13M3 17h8", more: "M4 12h2M11 12h2M18 12h2",

@@ -1,7 +1,7 @@
 // Errors by their cause, what came of a retry, and the dead letters of the error that is chosen.
 
 import * as act from "./actions.js";
-import {alone, away, button, can, cause, changed, col, dim, h, head, label, list, number, on, paged, plural, repeat, show, since, sum, time, to, whole} from "./kit.js";
+import {alone, away, button, can, cause, changed, col, dim, h, head, label, list, number, on, paged, repeat, show, since, sum, time, to, whole} from "./kit.js";
 import {spark} from "./plot.js";
 import {trace} from "./task.js";
 import {again, named, ofTasks} from "./tasks.js";
@@ -53,7 +53,7 @@ export default {
         col("num", "Failed", e => h("b", number(e.failed)), "failed", e => e.failed),
         col("num", "Retrying", e => e.retrying ? to("tasks", number(e.retrying), {group: e.id, waiting: "retrying"}) : number(e.retrying), "retrying", e => e.retrying),
         col("", "Since", e => since(e.first), "since", e => Date.parse(e.first)), col("less", "Last", e => time(e.last), null, e => Date.parse(e.last)),
-        col("less", "Last hour", e => e.minutes && h("span.minutes", {title: plural(sum(e.minutes), "failed attempt")}, spark("failed", e.minutes))),
+        col("less", "Last hour", e => e.minutes && h("span.minutes", spark("failed", e.minutes))),
         col("wide", "Version", e => e.versions.length > 0 && to(["types", e.task_type], label(e.versions.join(", ") + (e.versions.length > 1 ? "" : " only")))),
         col("acts", "", e => e.failed > 0 && [button(`Retry ${number(e.failed)}`, sweep("retry", e), "small"), button("Purge", sweep("purge", e), "small quiet")]),
       ],

@@ -39,7 +39,7 @@ export function header(bar) {
       server.base !== home && h("a.button.small", {href: `${server.base}/${location.hash}`}, `Open at ${server.name}`),
       h("span.second.source", paused ? `Paused at ${last()}` : server.name && `${from}listening to ${server.name}, ${age().toFixed(1)} s ago`),
       pass.name && button(`Sign out ${pass.name}`, () => enter(""), "quiet small"),
-      button(clock.utc ? "UTC" : "Local time", zone, "quiet small"), button(paused ? "Go on" : "Pause", () => pause(!live.paused), "small"));
+      button(clock.utc ? "UTC" : "Local time", zone, "quiet small"), button(paused ? "Go on" : "Pause page", () => pause(!live.paused), "quiet small"));
   }
   on("age", draw);
   on("change", draw);

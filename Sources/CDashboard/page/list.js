@@ -19,7 +19,7 @@ export function list(app, {page, noun, source, fields = [], chips, tools, sweeps
   const table = rows({...options, label: `${noun}s`, id, columns, select: tools && bulk, empty: nothing, sort: c => go({sort: slug(c)})});
   const [top, foot, bottom, choices, loose, actions] = ["", "", "", ".chips", ".chips", ".tools"].map(kind => h(`div${kind}`));
   const age = h("span.age"), opener = h("button.opener", {on: {click: () => opener.ariaExpanded = bar.classList.toggle("open")}});
-  if (sorted.length) fields = [...fields, ["sort", "Order", [["", "Usual order"], ...sorted.map(c => [slug(c), `By ${c.title.toLowerCase()}`])]]];
+  if (sorted.length) fields = [...fields, ["sort", "Order", [["", "Default order"], ...sorted.map(c => [slug(c), `By ${c.title.toLowerCase()}`])]]];
   const inputs = fields.map(([name, title, kind], i) => field(title, {name, ...!i && {type: "search"}}, kind));
   const bar = h("div.toolbar", {on: {change: typed, input: typed}}, inputs[0], inputs.length + Boolean(chips) > 1 && opener, h("div.filters", inputs.slice(1)), loose, actions, age, choices);
   const card = h("section.card.list", head, top, table.element, foot, bottom), element = h("div", card), side = panel && beside(element, table, panel);
@@ -54,9 +54,9 @@ export function list(app, {page, noun, source, fields = [], chips, tools, sweeps
   }
 
   function nothing() {
-    const {busy, until} = view.state;
+    const {busy, until} = view.state, [, key, value] = view.query.get("text")?.match(/^([\w.-]+):? (\S+)$/) ?? [];
     return busy ? h("h2", "Searching") : !filters().length && !view.query.has("cursor") ? empty() : [h("h2", `No ${noun} fits${until ? ` since ${moment(until)}` : ""}`),
-      h("div.chips", filters().map(([name, value]) => away(page, [`Without ${name} `, label(value)], changed(view.query, {[name]: null}))))];
+      h("div.chips", key && away(page, `Try ${key}=${value}`, changed(view.query, {text: `${key}=${value}`})), filters().map(([name, value]) => away(page, [`Without ${name} `, label(value)], changed(view.query, {[name]: null}))))];
   }
 
   function draw() {

@@ -1,6 +1,6 @@
 // The first page: the cluster at work.
 
-import {all, away, chip, h, head, link, live, nodes, now, number, oldest, on, repeat, running, seconds, show, sum, total, word} from "./kit.js";
+import {all, away, chip, h, head, link, live, nodes, now, number, oldest, on, repeat, running, seconds, show, sum, to, total, word} from "./kit.js";
 import {queueList, why} from "./queues.js";
 import {troubles} from "./troubles.js";
 import {plot, smooth, spark} from "./plot.js";
@@ -14,13 +14,13 @@ const figure = (title, value, unit, hint, kind, values, href) => h(href ? "a.fig
 function figures(queues, workers) {
   const all = nodes(), {rates, cluster, sample} = live, letters = sum(all, n => n.letters);
   const [queue, longest] = oldest(sample.queues), [time, ...unit] = seconds(longest).split(" "), least = cluster?.members.some(m => m.state === "suspect") ? "at least " : "";
-  const waits = why(queues), slots = sum(workers, w => w.slots ?? 0);
+  const held = queues.find(q => q.settings.paused && q.oldest_age_seconds > longest), waits = why(queues), slots = sum(workers, w => w.slots ?? 0);
   return [
-    figure("Oldest wait", time, unit.join(" "), queue ? `in ${queue}` : "nothing waits for a slot", "pending", total("oldest", 60), "#queues"),
+    figure("Oldest wait", time, unit.join(" "), held ? `but ${seconds(held.oldest_age_seconds)} in ${held.name}, paused` : queue ? `in ${queue}` : "nothing waits", "pending", total("oldest", 60), "#queues"),
     figure("Running", number(sum(all, running)), `of ${number(sum(all, n => n.slots))} slots`, workers.length ? `and ${sum(workers, w => w.busy)} of ${slots} at workers` : "at the nodes", "processing", total("running", 60), "#tasks?status=processing"),
     figure("Done per second", number(rates.done), "", `${number(rates.accepted)} accepted per second`, "completed", smooth(total("done", 60))),
     figure("Failed for good", number(letters), "", letters ? "look at them" : "nothing has", "failed", total("failed", 60), "#failed"),
-    h("div.chips", `Waiting: ${least}${number(sum(waits, ([, n]) => n))}`, waits.map(([mark, count, filter]) => chip({title: word(mark), mark, count}, link("tasks", filter)))),
+    h("div.chips", `Waiting: ${least}${number(sum(waits, ([, n]) => n))}`, waits.map(([mark, count, filter]) => chip({title: word(mark), mark, count}, link("tasks", filter))), to("types", "What was slow last night?", {span: "night"})),
   ];
 }
 

@@ -60,7 +60,7 @@ export const paged = (name, read, {again, fits = () => true, behind, fixed = () 
       view.set({items: [...items], until, missing: answer.missing, busy: Boolean(next && until)});
     } while (next && until && ++turns < PAGES);
     if (next) before.set(next, cursor);
-    view.set({full: Boolean(next), busy: false, far, pages: [cursor && before.get(cursor) && ["Newest", {}], cursor && [before.get(cursor) ? "Newer" : "Newest", {cursor: before.get(cursor)}, "["],
+    view.set({full: Boolean(next), busy: false, far, pages: [cursor && [before.get(cursor) ? "Newer" : "Newest", {cursor: before.get(cursor)}, "["],
       next && [until ? "Search on" : "Older", {cursor: next}, "]"]].filter(Boolean)});
     view.set({...items.length < LIMIT && !cursor && await behind?.(ask, query, items), begun});
   }, view.failed);

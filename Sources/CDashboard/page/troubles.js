@@ -27,7 +27,7 @@ export function troubles() {
   const lines = list({keys() {}}, {page: "now", noun: "trouble", source: whole(read), empty() {},
     id: t => [t.name, t.task_type, t.queue, !t.task_type && !t.queue && t.text.replace(/\d+/g, "")].join(), columns: [
       col("main tall text", "Needs somebody", t => [shape(marks[t.name] ?? "trouble"), " ", t.text]), col("", "Since", t => since(t.since), "since"),
-      col("", "Whose", t => [whose[t.whose], t.version && `, ${t.version}`]), col("ways", "", remedies),
+      col("", "Whose", t => [whose[t.whose], t.version && `, version ${t.version}`]), col("ways", "", remedies),
     ]});
   element.append(lines.element);
   lines.update({query: new URLSearchParams()});

@@ -1,38 +1,37 @@
 // Types of tasks: which were slow or failed in a span, and for one its workers, its plots, its deploys, its errors and its limits.
 
 import * as act from "./actions.js";
-import {all, alone, away, can, col, dim, facts, form, h, head, label, list, moment, notice, number, percent, plural, problem, repeat, seconds, show, since, sum, table, to, whole} from "./kit.js";
+import {all, alone, away, can, col, dim, facts, form, h, head, label, list, moment, notice, now, number, percent, plural, problem, repeat, seconds, show, since, sum, table, to, whole} from "./kit.js";
 import {around, failures, history, past} from "./past.js";
 
-const SLOWER = 1.5, WEEK = 604800000;
+const PLOTS = ["run", "failed", "done", "wait"], SLOWER = 1.5, WEEK = 604800000;
 const slower = (now, usual) => now > 0.02 && usual > 0 && now / usual >= SLOWER ? now / usual : 0;
-const compared = (now, usual) => [slower(now, usual) > 0 && h("span.badge.warn", {title: `${seconds(usual)} before`}, `${slower(now, usual).toFixed(1)} × slower`), " ", seconds(now)];
+const compared = (now, usual) => [slower(now, usual) > 0 && h("span.badge.warn", `${slower(now, usual).toFixed(1)} × slower`), " ", seconds(now)];
 const failing = share => share >= 0.1 ? h("span.badge.bad", percent(share)) : percent(share);
 
-// Those that ran or waited longer than in the week before come first, then those that ran longest.
+// Those that ran longer than usual come first, then those that ran longest.
 function types(main, app) {
   let totals = [], usual = new Map(), asked;
-  const plots = can("past") && past("types", {by: "task_type"}, ["done", "failed", "wait", "run"], async (answer, {from}, ask) => {
-    const until = Math.floor(from / 3600000) * 3600000;
-    if (asked !== until) usual = new Map((await history(ask, {from: until - WEEK, until, step: 3600}, {by: "task_type"})).totals.map(t => [t.name, t]));
-    [totals, asked] = [answer.totals, until];
+  const plots = can("past") && past("types", {by: "task_type"}, PLOTS, async (answer, {from, until}, ask) => {
+    // What is usual: the week before, or else the time since.
+    const hour = Math.floor(from / 3600000) * 3600000, sums = async (from, until) => from < until ? (await history(ask, {from, until, step: 3600}, {by: "task_type"})).totals : [];
+    if (asked !== hour) usual = new Map([...await sums(until, Math.min(now(), until + WEEK)), ...await sums(hour - WEEK, hour)].filter(t => t.run_p95).map(t => [t.name, t]));
+    [totals, asked] = [answer.totals, hour];
     rows.renew();
   });
   async function read(ask) {
-    // A token that may only watch gets no list of types, but their history.
-    const known = await all("task-types", ask).catch(error => { if (error.status !== 403) throw error; return []; }), found = new Map(totals.map(t => [t.name, t]));
-    for (const {name, running, recent, workers_since: served} of known) {
-      if (!plots || running || served || found.has(name)) found.set(name, {name, ...plots ? found.get(name) : {wait_p95: recent?.wait.p95, run_p95: recent?.run.p95}, running});
-    }
-    const worse = t => Math.max(slower(t.run_p95, t.usual?.run_p95), slower(t.worst_run_p95, 2 * t.usual?.run_p95));
-    return [...found.values()].map(t => ({...t, usual: usual.get(t.name)})).sort((a, b) => worse(b) - worse(a) || (b.run_p95 ?? -1) - (a.run_p95 ?? -1));
+    // An older node knows the last minute alone.
+    const found = plots ? totals : (await all("task-types", ask)).map(({name, recent}) => ({name, wait_p95: recent?.wait.p95, run_p95: recent?.run.p95}));
+    const worse = t => slower(t.run_p95, t.usual?.run_p95);
+    return found.map(t => ({...t, usual: usual.get(t.name)})).sort((a, b) => worse(b) - worse(a) || (b.run_p95 ?? -1) - (a.run_p95 ?? -1));
   }
   const timed = (title, key, short) => col("num", title, t => compared(t[key], t.usual?.[key]), short, t => t[key]);
   const rows = list(app, {page: "types", noun: "type", source: whole(read, {size: 20}), fields: [["text", "Part of a name"]], empty: () => h("h2", "No task has run in this span"), columns: [
     col("first", "Type", (t, query) => to(["types", t.name], label(t.name), {span: query.get("span"), until: query.get("until")}), null, t => t.name),
-    col("num wide", "Running", t => number(t.running), null, t => t.running), col("num", "Done", t => number(t.completed), "done", t => t.completed),
+    col("num", "Done", t => number(t.completed), "done", t => t.completed),
     col("num", "Attempts that fail", t => failing(failures(t)), "fail", failures), timed("Wait, 95 %", "wait_p95", "wait"), timed("Run, 95 %", "run_p95", "run"),
-    col("says", "Slowest", ({name, worst_at: at, worst_run_p95: run}) => at && to(["types", name], `${run ? seconds(run) : ""} at ${moment(at)}`, around(Date.parse(at))), "slowest", t => t.worst_run_p95),
+    col("num", "Usually", t => seconds(t.usual?.run_p95), "usually"),
+    col("says", "Slowest at", ({name, worst_at: at}) => at && to(["types", name], moment(at), around(Date.parse(at))), "slowest at"),
   ]});
   const update = alone(main, "Types", rows, plots ? plots.bar : "");
   if (plots) main.append(h("h2", "All types together"), plots.element);
@@ -52,7 +51,7 @@ function deploys({rows, marks, step}) {
 
 function type(main, name) {
   const top = h("div.body"), below = h("div.plots"), limits = h("div.body");
-  const plots = can("past") && past(["types", name], {task_type: name}, ["done", "failed", "wait", "run"], answer => {
+  const plots = can("past") && past(["types", name], {task_type: name}, PLOTS, answer => {
     show(below, deploys(answer), answer.errors.length > 0 && h("section.card", head("Errors"), table(["Error", "Attempts", "Since"], answer.errors.slice(0, 10).map(e =>
       [to("failed", e.cause, {group: e.group}), number(e.count), since(e.first)]), "Errors")));
   });
@@ -63,7 +62,7 @@ function type(main, name) {
     show(top, h("header.about", h("h1", name), h("span.chips", [["Waiting", "tasks", "pending,scheduled,blocked"], ["All tasks", "tasks"], ["Errors", "failed"]].map(([title, page, status]) =>
       away(page, title, {type: name, status})))),
     !by.some(Boolean) && notice("Nobody serves this type now."), facts([["Served by", by.some(Boolean) && by.filter(Boolean).map(one => h("div", one))], ["Running", number(running)],
-      ["In the last minute", recent && `${number(recent.completion_rate * recent.seconds)} done, ${number(recent.failure_rate * recent.seconds)} failed`], ["Run, 95 %", recent && seconds(recent.run.p95)],
+      ["Last minute's attempts", recent && `${number(recent.completion_rate * recent.seconds)} done, ${number(recent.failure_rate * recent.seconds)} failed`],
       ["Breaker", breakers.length ? `open at ${breakers.map(b => b.node).join(", ")}` : settings?.breaker && "closed"]]));
     const was = {concurrency_per_node: null, breaker: null, ...settings}, flat = {concurrency_per_node: was.concurrency_per_node, ...was.breaker};
     form([["concurrency_per_node", "Running at a time, for each owner", "no limit"], ["failures", "Failures in a row that open the breaker", "no breaker"], ["rest", "Seconds that it rests", "30"]], flat, changes => {
