@@ -221,6 +221,8 @@ def driver():
 @pytest.fixture
 def page(driver):
     driver.get("about:blank")
+    # Rows stand still under the pointer, wherever an earlier test has left it.
+    driver.execute_cdp_cmd("Input.dispatchMouseEvent", {"type": "mouseMoved", "x": 0, "y": 0})
     for kind in ("browser", "performance"):
         driver.get_log(kind)
     yield Page(driver)

@@ -92,7 +92,8 @@ def test_an_order_that_does_not_arrive_is_found_and_its_reason_told(shop, page):
 
 def test_a_search_finds_parts_and_a_whole_id_opens_what_it_is(shop, page):
     page.open(shop.url)
-    for words, parts in [("TRANSL", ["translate"]), ("order 27 exp", ["charge", "order 27 expired"]), (shop.paused[0][:23], ["order=A-4700"])]:
+    for words, parts in [("TRANSL", ["translate", "no worker runs its type"]), ("order 27 exp", ["charge", "order 27 expired"]),
+                         (shop.paused[0][:23], ["order=A-4700"])]:
         page.press("/", words, Keys.ENTER)
         page.row(*parts)
     page.press("/", shop.flow, Keys.ENTER)
@@ -187,6 +188,7 @@ def test_three_mistakes_are_three_rows_and_a_retry_tells_its_outcome(shop, page)
     assert len(page.rows("[aria-label=errors] tbody tr")) == 3 and "Traceback" not in page.text("main")
     page.click("PaymentError")
     page.says(".sample", "raise PaymentError")
+    page.says(".foot", "1 error")
     shop.cluster.home.joinpath("mended").touch()
     page.click("Retry 100")
     page.click("Retry all 100", "dialog")
@@ -236,7 +238,7 @@ def test_what_was_slow_last_night(shop, page):
     page.says(".figures", "last night")
     tab_to(page, "last night")
     page.press(Keys.ENTER)
-    until(lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()), "what was slower than usual comes first")
+    until(lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()), "the slower one is first")
     page.press("j", Keys.ARROW_RIGHT, Keys.ENTER)
     page.says("main h1", "report")
     page.says(".chip[aria-current]", "hour")

@@ -110,10 +110,10 @@ async function find(event) {
   event.preventDefault();
   const text = search.value.trim(), id = /^[0-9a-f-]{36}$/i.test(text);
   if (!text) return;
-  const flow = id && await get(["workflows", text, ...can("workflows") ? ["graph"] : []]).catch(() => null);
-  app.go(id ? link([flow?.id === text.toLowerCase() ? "workflows" : "tasks", text]) : (await names()).find(({name}) => name === text)?.address(text) ?? link("tasks", {text}));
   search.value = "";
   search.blur();
+  const flow = id && await get(["workflows", text, ...can("workflows") ? ["graph"] : []]).catch(() => null);
+  app.go(id ? link([flow?.id === text.toLowerCase() ? "workflows" : "tasks", text]) : (await names()).find(({name}) => name === text)?.address(text) ?? link("tasks", {text}));
 }
 
 theme();
