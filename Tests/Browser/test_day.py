@@ -82,7 +82,8 @@ def tab_to(page, words):
 
 def test_an_order_that_does_not_arrive_is_found_and_its_reason_told(shop, page):
     page.open(shop.url)
-    page.press("/", "4711", Keys.ENTER)
+    page.press("/", "order A-4711", Keys.ENTER)
+    page.click("Try order=A-4711")
     page.row("paused", "order=A-4711", "its queue is paused")
     page.press("j", Keys.ENTER)
     page.says(".panel", "Resume its queue")
@@ -91,7 +92,8 @@ def test_an_order_that_does_not_arrive_is_found_and_its_reason_told(shop, page):
 
 def test_a_search_finds_parts_and_a_whole_id_opens_what_it_is(shop, page):
     page.open(shop.url)
-    for words, parts in [("TRANSL", ["translate"]), ("order 27 exp", ["charge", "order 27 expired"]), (shop.paused[0][:23], ["order=A-4700"])]:
+    for words, parts in [("TRANSL", ["translate", "no worker runs its type"]), ("order 27 exp", ["charge", "order 27 expired"]),
+                         (shop.paused[0][:23], ["order=A-4700"])]:
         page.press("/", words, Keys.ENTER)
         page.row(*parts)
     page.press("/", shop.flow, Keys.ENTER)
@@ -186,6 +188,7 @@ def test_three_mistakes_are_three_rows_and_a_retry_tells_its_outcome(shop, page)
     assert len(page.rows("[aria-label=errors] tbody tr")) == 3 and "Traceback" not in page.text("main")
     page.click("PaymentError")
     page.says(".sample", "raise PaymentError")
+    page.says(".foot", "1 error")
     shop.cluster.home.joinpath("mended").touch()
     page.click("Retry 100")
     page.click("Retry all 100", "dialog")
@@ -232,11 +235,10 @@ def test_messages_hide_no_workflow_and_its_failed_step_is_near(shop, page):
 
 def test_what_was_slow_last_night(shop, page):
     page.open(shop.url)
-    page.press("g", "y")
-    page.row("backup")
+    page.says(".figures", "last night")
     tab_to(page, "last night")
     page.press(Keys.ENTER)
-    until(lambda: page.rows() and re.match(r"report .* at (\w+ )?21:\d\d", page.rows()[0].strip()), "what was slower than usual comes first")
+    until(lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()), "the slower one is first")
     page.press("j", Keys.ARROW_RIGHT, Keys.ENTER)
     page.says("main h1", "report")
     page.says(".chip[aria-current]", "hour")
@@ -254,6 +256,23 @@ def test_which_deploy_made_the_mails_fail(shop, page, span):
         page.row("mailer 7", "40 %", "× slower")
         page.row("before", " 0 % ")
     assert page.errors() == []
+
+
+def test_a_column_sorts_and_limits_of_a_type_can_be_undone(shop, page):
+    page.open(shop.url, "#queues")
+    page.row("pages")
+    next(head for head in page.find("th") if head.text == "Waiting").click()
+    until(lambda: [row.split()[0][:9] for row in page.rows()[:2]] == ["pages", "customers"], "the queues in which most wait")
+    assert page.driver.current_url.endswith("#queues?sort=waiting")
+    settings = lambda: next(t["settings"] for t in shop.ask("/api/task-types")["task_types"] if t["name"] == "export")
+    page.go("#types/export")
+    until(lambda: page.find("[name=failures]"), "the limits")
+    page.find("[name=failures]")[0].send_keys("7")
+    page.click("Save")
+    until(lambda: settings()["breaker"] == {"failures": 7, "rest": 30}, "the breaker is set")
+    page.says(".facts", "Breaker closed")
+    page.click("Undo", "#toasts")
+    until(lambda: settings()["breaker"] is None, "it is taken back")
 
 
 def test_a_trouble_has_a_line_until_it_is_mended(shop, page):
@@ -296,6 +315,7 @@ def test_each_view_fits_its_window(shop, page, width, theme):
         page.go(place)
         until(lambda words=words: words in page.script(LOADED), place)
         assert page.script(FAULTS) == [], place
+        assert not re.search(r"\b(null|undefined|NaN|false)\b", page.text("main")), place
     ground = page.script("return getComputedStyle(document.body).backgroundColor")
     assert (int(re.findall(r"\d+", ground)[0]) < 128) == (theme == "dark")
     assert page.errors() == []
