@@ -147,7 +147,7 @@ let package = Package(
             "ApusHTTPAPI",
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
-                "ApusWebServer", "ApusService",
+                "ApusWebServer", "ApusService", "ApusTaskExecution",
                 "ApusAPIModel", "ApusCDashboard", "ApusSealing", "ApusPast",
                 httpTypes,
                 logging,

@@ -25,11 +25,14 @@ public struct AcceptedDocument: Hashable, Sendable, Decodable {
     public var node: String
     public var durability: Durability
     public var createdAt: Timestamp
+    /// Only of a request with a unique key: whether a task that was there has taken it in.
+    public var isTakenIn: Bool?
 
     enum CodingKeys: String, CodingKey {
         case id, status, queue, priority, node, durability
         case taskType = "task_type"
         case createdAt = "created_at"
+        case isTakenIn = "taken_in"
     }
 
     public init(_ task: AcceptedTask, of spec: TaskSpec) {
@@ -41,6 +44,7 @@ public struct AcceptedDocument: Hashable, Sendable, Decodable {
         node = task.owner.rawValue
         durability = Durability(level: task.durability.rawValue, holders: task.holders.map(\.rawValue))
         createdAt = task.createdAt
+        isTakenIn = spec.unique == nil || task.isRepeated ? nil : task.isTakenIn
     }
 }
 
@@ -55,6 +59,7 @@ extension AcceptedDocument: JSONWritable {
             object.put(.node, node)
             object.put(.durability, durability)
             object.put(.createdAt, createdAt)
+            if let isTakenIn { object.put(.isTakenIn, isTakenIn) }
         }
     }
 }

@@ -46,7 +46,8 @@ private struct LeasedTaskDocument: JSONWritable {
     let task: LeasedTask
 
     private enum CodingKeys: String, CodingKey {
-        case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint
+        case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint, awaited
+        case hasPagedParents = "paged_parents"
         case taskType = "task_type"
         case createdAt = "created_at"
         case submittedBy = "submitted_by"
@@ -69,6 +70,8 @@ private struct LeasedTaskDocument: JSONWritable {
             object.put(.submittedBy, spec.submittedBy)
             object.put(.parents, TaskDocument.Parent.all(spec.dependencies.parents, task.parents))
             object.put(.checkpoint, task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint))
+            if !task.awaited.isEmpty { object.put(.awaited, task.awaited.map { TaskDocument.Parent($0) }) }
+            if spec.hasPagedParents { object.put(.hasPagedParents, true) }
         }
     }
 }

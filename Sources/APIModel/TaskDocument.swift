@@ -43,9 +43,13 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         /// Left out if it is too large to be handed on, and in listings.
         public var result: RawJSON?
         public var error: Failure?
+        /// Only of what an attempt has waited for, if that is a signal.
+        public var signal: String?
+        /// Only in pages of parents.
+        public var ref: String?
 
         enum CodingKeys: String, CodingKey {
-            case id, status, result, error
+            case id, status, result, error, signal, ref
             case resultBytes = "result_bytes"
         }
     }
@@ -128,6 +132,12 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var onDependencyFailure: String?
     public var parents: [Parent]
     public var callback: Callback?
+    // These four are left out where they do not apply.
+    public var unique: Unique?
+    /// What the attempts of this run have waited for.
+    public var awaited: [Parent]?
+    public var group: String?
+    public var afterGroup: String?
     public var payload: RawJSON?
     /// What an attempt has left for the next one.
     public var checkpoint: RawJSON?
@@ -141,7 +151,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     enum CodingKeys: String, CodingKey {
         case id, status, queue, priority, node, attempt, run, interruptions, retry, timeout, delivery, metadata, worker,
             error
-        case payload, result, parents, schedule, callback, progress, checkpoint, workflow, waiting
+        case payload, result, parents, schedule, callback, progress, checkpoint, workflow, waiting, unique, awaited, group
+        case afterGroup = "after_group"
         case resultBytes = "result_bytes"
         case resultHolders = "result_holders"
         case scheduledFor = "scheduled_for"
@@ -189,12 +200,14 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         scheduledFor = firing?.time
         // Its keys are no client's.
         idempotencyKey = firing == nil ? spec.idempotency?.key : nil
-        orderingKey = firing == nil ? spec.orderingKey : nil
+        orderingKey = firing == nil && spec.unique == nil ? spec.orderingKey : nil
         fairnessKey = spec.fairnessKey
         submittedBy = spec.submittedBy
         createdAt = task.createdAt
         runAt = task.dueAt
-        expiresAt = spec.expiry.map { Timestamp(milliseconds: task.createdAt.milliseconds &+ Int64(clamping: $0)) }
+        // The time in which a client may answer begins when the tasks before it have ended.
+        let expiry = spec.isWait && task.parents.contains(nil) ? nil : spec.expiry
+        expiresAt = expiry.map { Timestamp(milliseconds: task.createdAt.milliseconds &+ Int64(clamping: $0)) }
         startedAt = task.startedAt
         finishedAt = task.finishedAt
         worker = task.worker?.rawValue
@@ -211,6 +224,10 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         onDependencyFailure = spec.dependencies.isEmpty ? nil : spec.dependencies.onFailure.name
         parents = Parent.all(spec.dependencies.parents, task.parents)
         callback = spec.callbackURL.map { Callback(url: $0, taskID: task.deliveryID, status: told) }
+        unique = spec.unique.map { Unique($0) }
+        awaited = task.awaited.isEmpty ? nil : task.awaited.map { Parent($0) }
+        group = spec.group
+        afterGroup = spec.join?.group
         payload = isSummary ? nil : RawJSON(spec.payload)
         checkpoint = isSummary || task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint)
         result = isSummary ? nil : task.result.map { RawJSON($0) }
@@ -259,6 +276,10 @@ extension TaskDocument: JSONWritable {
             object.put(.parents, parents)
             object.put(.callback, callback)
             object.put(.workflow, workflow)
+            if let unique { object.put(.unique, unique) }
+            if let awaited { object.put(.awaited, awaited) }
+            if let group { object.put(.group, group) }
+            if let afterGroup { object.put(.afterGroup, afterGroup) }
             if payload == nil { object.put(.waiting, waiting) }
             if let payload {
                 object.put(.resultBytes, resultBytes)
@@ -303,17 +324,25 @@ extension TaskDocument.Retry: JSONWritable {
 
 extension TaskDocument.Parent: JSONWritable {
     static func all(_ ids: [TaskID], _ outcomes: [ParentOutcome?]) -> [Self] {
-        zip(ids, outcomes).map { id, outcome in
-            Self(
-                id: id, status: outcome?.end.name, resultBytes: outcome?.resultBytes ?? 0,
-                result: outcome?.result.map { RawJSON($0) },
-                error: outcome?.failure.map { TaskDocument.Failure($0) })
-        }
+        zip(ids, outcomes).map { Self($0, $1) }
+    }
+
+    init(_ id: TaskID, _ outcome: ParentOutcome?) {
+        self.init(
+            id: id, status: outcome?.end.name, resultBytes: outcome?.resultBytes ?? 0,
+            result: outcome?.result.map { RawJSON($0) }, error: outcome?.failure.map { TaskDocument.Failure($0) })
+    }
+
+    init(_ awaited: Awaited) {
+        self.init(awaited.id, awaited.outcome)
+        signal = awaited.signal
     }
 
     public func write(to json: inout JSONWriter) {
         json.object(CodingKeys.self) { object in
             object.put(.id, id)
+            if let signal { object.put(.signal, signal) }
+            if let ref { object.put(.ref, ref) }
             object.put(.status, status)
             object.put(.resultBytes, resultBytes)
             if let result { object.put(.result, result) }

@@ -19,9 +19,13 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         public var startedAt: Timestamp?
         public var finishedAt: Timestamp?
         public var error: TaskDocument.Failure?
+        // These two are left out where they do not apply.
+        public var group: String?
+        public var afterGroup: String?
 
         enum CodingKeys: String, CodingKey {
-            case ref, id, role, status, attempt, worker, error
+            case ref, id, role, status, attempt, worker, error, group
+            case afterGroup = "after_group"
             case taskType = "task_type"
             case dependsOn = "depends_on"
             case startedAt = "started_at"
@@ -49,13 +53,19 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         enum CodingKeys: String, CodingKey { case total, completed, failed, cancelled, running, waiting }
     }
 
+    /// Of its steps only a few are in `tasks`.
+    public struct Group: EncodedDocument {
+        public var name: String
+        public var steps: Progress
+    }
+
     public var id: TaskID
     public var name: String?
-    /// `running`, `failing` (nothing more begins), `compensating`, `calling_back`, `completed`, `failed` or `cancelled`.
+    /// `running`, `paused`, `failing` (nothing more begins), `compensating`, `calling_back`, `completed`, `failed` or `cancelled`.
     public var status: String
     /// The owner: the node that decides about it.
     public var node: String?
-    /// `stop` or `continue`.
+    /// `stop`, `continue` or `pause`.
     public var onTaskFailure: String
     public var isCancelRequested: Bool
     /// The step by which it fails.
@@ -68,9 +78,11 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
     public var progress: Progress
     public var tasks: [Task]
     public var edges: [Edge]
+    /// Left out if there are none.
+    public var groups: [Group]?
 
     enum CodingKeys: String, CodingKey {
-        case id, name, status, node, error, callback, progress, tasks, edges
+        case id, name, status, node, error, callback, progress, tasks, edges, groups
         case onTaskFailure = "on_task_failure"
         case isCancelRequested = "cancel_requested"
         case failedBy = "failed_by"
@@ -86,9 +98,8 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         id = root.id
         name = root.spec.metadata.first { $0.key == WorkflowDraft.nameLabel }?.value
         node = root.owner?.rawValue
-        var stops = true
-        if case .root(let plan)? = root.spec.workflow?.role { stops = plan.stopsOnFailure }
-        onTaskFailure = stops ? "stop" : "continue"
+        let plan = root.spec.plan ?? WorkflowPlan()
+        onTaskFailure = plan.pausesOnFailure ? "pause" : plan.stopsOnFailure ? "stop" : "continue"
         isCancelRequested = root.isCancelRequested
         failedBy = workflow.failedBy.map { refs[$0] ?? $0.description }
         createdAt = root.createdAt
@@ -101,7 +112,13 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
         edges = tasks.filter { $0.role == "step" }.flatMap { task in
             task.dependsOn.map { Edge(from: $0, to: task.ref) }
         }
-        progress = Progress(of: tasks.filter { $0.role == "step" })
+        var steps = StepCounts()
+        for task in workflow.tasks where task.spec.workflow?.isStep == true && task.spec.group == nil {
+            steps.count(task.status)
+        }
+        for group in root.groups { steps.add(group) }
+        progress = Progress(steps)
+        groups = root.groups.isEmpty ? nil : root.groups.map { Group($0) }
         let roles = Set(tasks.map(\.role))
         status =
             root.status.isFinal
@@ -109,7 +126,23 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
             : roles.contains("callback")
                 ? "calling_back"
                 : roles.contains("compensation")
-                    ? "compensating" : workflow.failedBy != nil || root.isCancelRequested ? "failing" : "running"
+                    ? "compensating" : workflow.failedBy != nil ? "failing" : root.openStatus(steps)
+    }
+}
+
+extension TaskSnapshot {
+    /// Of a workflow that has not ended.
+    fileprivate func openStatus(_ steps: StepCounts?) -> String {
+        if isCancelRequested { return "failing" }
+        return spec.plan?.pausesOnFailure == true && steps?.isStuck == true ? "paused" : "running"
+    }
+}
+
+extension WorkflowDocument.Group {
+    fileprivate init(_ group: GroupCounts) {
+        var counts = StepCounts()
+        counts.add(group)
+        self.init(name: group.name, steps: WorkflowDocument.Progress(counts))
     }
 }
 
@@ -140,6 +173,8 @@ extension WorkflowDocument.Task {
         startedAt = task.startedAt
         finishedAt = task.finishedAt
         error = task.failure.map { TaskDocument.Failure($0) }
+        group = task.spec.group
+        afterGroup = task.spec.join?.group
     }
 }
 
@@ -160,6 +195,7 @@ extension WorkflowDocument: JSONWritable {
             object.put(.progress, progress)
             object.put(.tasks, tasks)
             object.put(.edges, edges)
+            if let groups { object.put(.groups, groups) }
         }
     }
 }
@@ -178,6 +214,8 @@ extension WorkflowDocument.Task: JSONWritable {
             object.put(.startedAt, startedAt)
             object.put(.finishedAt, finishedAt)
             object.put(.error, error)
+            if let group { object.put(.group, group) }
+            if let afterGroup { object.put(.afterGroup, afterGroup) }
         }
     }
 }
@@ -282,7 +320,7 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
     public struct Item: Hashable, Sendable, Decodable {
         public var id: TaskID
         public var name: String?
-        /// `running`, `failing`, `completed`, `failed` or `cancelled`.
+        /// `running`, `paused`, `failing`, `completed`, `failed` or `cancelled`.
         public var status: String
         public var node: String?
         public var createdAt: Timestamp
@@ -313,7 +351,7 @@ public struct WorkflowListDocument: Hashable, Sendable, Decodable {
         workflows = page.tasks.map { root in
             Item(
                 id: root.id, name: root.spec.metadata.first { $0.key == WorkflowDraft.nameLabel }?.value,
-                status: root.status.isFinal ? root.status.name : root.isCancelRequested ? "failing" : "running",
+                status: root.status.isFinal ? root.status.name : root.openStatus(standings[root.id]?.steps),
                 node: root.owner?.rawValue, createdAt: root.createdAt, finishedAt: root.finishedAt,
                 steps: standings[root.id].map { WorkflowDocument.Progress($0.steps) },
                 heldBy: standings[root.id]?.holds.first.map(WorkflowHoldDocument.init))

@@ -53,7 +53,7 @@ public struct WorkflowGraphDocument: EncodedDocument {
         status = workflow.status
         steps = workflow.progress
         heldBy = (hold ?? workflow.failedStep).map(WorkflowHoldDocument.init)
-        boxes = Boxing(workflow.tasks).boxes
+        boxes = Boxing(workflow.tasks, workflow.groups ?? []).boxes
     }
 }
 
@@ -80,6 +80,12 @@ extension WorkflowDocument.Progress {
             running: steps.running, waiting: steps.waiting)
     }
 
+    fileprivate static func + (a: Self, b: Self) -> Self {
+        Self(
+            total: a.total + b.total, completed: a.completed + b.completed, failed: a.failed + b.failed,
+            cancelled: a.cancelled + b.cancelled, running: a.running + b.running, waiting: a.waiting + b.waiting)
+    }
+
     init(of tasks: [WorkflowDocument.Task]) {
         var steps = StepCounts()
         for task in tasks { steps.count(TaskStatus(name: task.status[...]) ?? .pending) }
@@ -89,7 +95,7 @@ extension WorkflowDocument.Progress {
 
 extension WorkflowDocument {
     fileprivate var failedStep: WorkflowHold? {
-        let steps = status == "failed" ? tasks.filter { $0.role == "step" } : []
+        let steps = status == "failed" || status == "paused" ? tasks.filter { $0.role == "step" } : []
         guard let step = steps.first(where: { $0.ref == failedBy }) ?? steps.first(where: { $0.urgency == 0 }) else {
             return nil
         }
@@ -125,12 +131,22 @@ private struct Boxing {
     private let tasks: [WorkflowDocument.Task]
     /// Of each task; none outside of the workflow.
     private let parents: [[Int]]
+    /// Each stands for all its steps, of which the tasks have a few.
+    private let stepGroups: [WorkflowDocument.Group]
 
-    init(_ tasks: [WorkflowDocument.Task]) {
+    init(_ tasks: [WorkflowDocument.Task], _ stepGroups: [WorkflowDocument.Group]) {
         let steps = tasks.indices.filter { tasks[$0].role == "step" }
         let places = Dictionary(steps.map { (tasks[$0].ref, $0) }, uniquingKeysWith: { first, _ in first })
         self.tasks = tasks
-        parents = tasks.map { $0.dependsOn.compactMap { places[$0] } }
+        self.stepGroups = stepGroups
+        let members = Dictionary(grouping: steps) { tasks[$0].group }
+        // All steps of a group have the same parents here, so that they lie in one layer.
+        parents = tasks.map { task in
+            let alike = task.group.flatMap { members[$0] }?.map { tasks[$0] } ?? [task]
+            let named = alike.flatMap(\.dependsOn).compactMap { places[$0] }
+            let others = named.filter { task.group == nil || tasks[$0].group != task.group }
+            return Array(Set(others + (task.afterGroup.flatMap { members[$0] } ?? [])))
+        }
     }
 
     var boxes: [WorkflowGraphDocument.Box] {
@@ -148,9 +164,12 @@ private struct Boxing {
             let type = own.allSatisfy { $0.taskType == own[0].taskType } ? own[0].taskType : nil
             let after = Set(places.lazy.flatMap { parents[$0] }.map { boxOf[$0] }.filter { $0 < index })
             let shown = places.map { (tasks[$0].urgency, $0) }.sorted(by: <).prefix(Limits.tasksOfBox)
+            let whole = stepGroups.filter { group in own.contains { $0.group == group.name } }
+            let isGroup = whole.count == 1 && own.allSatisfy { $0.group != nil }
             return WorkflowGraphDocument.Box(
-                index: index, name: Self.name(of: own.map(\.ref), type: type), taskType: type, role: own[0].role,
-                after: after.sorted(), steps: WorkflowDocument.Progress(of: own),
+                index: index, name: isGroup ? whole[0].name : Self.name(of: own.map(\.ref), type: type),
+                taskType: type, role: own[0].role, after: after.sorted(),
+                steps: whole.reduce(WorkflowDocument.Progress(of: own.filter { $0.group == nil })) { $0 + $1.steps },
                 tasks: shown.map { .init(id: tasks[$1].id, name: tasks[$1].ref, status: tasks[$1].status) })
         }
     }
@@ -161,10 +180,14 @@ private struct Boxing {
         var groupOf = [Int](repeating: 0, count: tasks.count)
         for layer in layers {
             let kinds = Dictionary(grouping: layer) { task in
-                Kind(role: tasks[task].role, type: tasks[task].taskType, after: Set(parents[task].map { groupOf[$0] }))
+                tasks[task].group.map { Kind(role: "group", type: $0, after: []) }
+                    ?? Kind(
+                        role: tasks[task].role, type: tasks[task].taskType,
+                        after: Set(parents[task].map { groupOf[$0] }))
             }
             for alike in kinds.values.sorted(by: { $0[0] < $1[0] }) {
-                for group in alike.count >= Limits.boxedTasks ? [alike] : alike.map({ [$0] }) {
+                let isOne = alike.count >= Limits.boxedTasks || tasks[alike[0]].group != nil
+                for group in isOne ? [alike] : alike.map({ [$0] }) {
                     for task in group { groupOf[task] = groups.count }
                     groups.append(group)
                 }

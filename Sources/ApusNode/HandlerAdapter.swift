@@ -36,7 +36,8 @@ struct HandlerAdapter: TaskHandler {
             attempt: AttemptID(ledger: LedgerID(0), id: attempt.id, token: attempt.token),
             holder: NodeID(name: attempt.node, generation: Generation(0)))
         let task = LeasedTask(
-            lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint)
+            lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint,
+            awaited: attempt.awaited)
         let answer = JSONWriter.bytes(of: LeasesDocument([task], stopped: []))
         let ends = try await handlers.run(Data(answer), at: AttemptCluster(attempt: attempt, cluster: cluster), logger)
         guard let text = ends.first else { throw HandlerError.invalidPayload("there was no attempt") }

@@ -5,6 +5,7 @@ import ApusNodeCore
 import ApusPrimitives
 import ApusRegistry
 import ApusSealing
+import ApusTaskExecution
 import Dispatch
 import Foundation
 public import Logging
@@ -46,14 +47,15 @@ public final class Node: Sendable {
             }
             return site
         }
-        let direct = DirectCluster()
+        let (direct, nested) = (DirectCluster(), NestedWorkflowHandler())
         core = try ApusNodeCore.Node(
             configuration, registry: registry,
-            handlers: handlers.taskTypes.map {
-                HandlerAdapter(taskType: $0, handlers: handlers, cluster: direct, logger: logger)
-            },
+            handlers: handlers.taskTypes.map { type -> any TaskHandler in
+                HandlerAdapter(taskType: type, handlers: handlers, cluster: direct, logger: logger)
+            } + [nested],
             logger: logger)
         direct.open(DirectAPI(service: core.service, logger: logger))
+        nested.open(DirectAPI(service: core.service, logger: logger))
         client = Client(cluster: direct)
         gate = TokenGate(
             core.service, addresses: [configuration.http, configuration.peer, configuration.gossip],

@@ -12,8 +12,14 @@ public enum Limits {
     public static let inlineResultBytes = 64 << 10
     /// Tasks that one task may wait for.
     public static let dependencies = 100
-    /// Steps of one workflow.
+    /// Steps of one workflow outside of groups, and steps of one request.
     public static let workflowTasks = 1000
+    /// Steps in all groups of one workflow.
+    public static let groupedSteps = 100_000
+    /// Groups of one workflow.
+    public static let workflowGroups = 32
+    /// A file that the cluster keeps: in base64 it fits a result.
+    public static let fileBytes = 12_000_000
     /// Message of a failed attempt; a longer one is cut.
     public static let errorBytes = 4096
     /// What the errors of dead letters are searched for.

@@ -225,6 +225,29 @@ package enum PlantedBug: String, CaseIterable, Sendable {
     /// Parts are packed by their bytes alone, and readers count.
     case packedByBytes = "packed-by-bytes"
 
+    // Tasks that take others in, wait, or are joined
+
+    /// A task is accepted though another one of its unique key waits.
+    case repeatAccepted = "repeat-accepted"
+    /// A task takes a payload in after it was leased.
+    case takenInTooLate = "taken-in-too-late"
+    /// A request that is sent to its home again is taken in again.
+    case takenInTwice = "taken-in-twice"
+    /// A task that waits for a client becomes ready when those before it have ended.
+    case answerNotAwaited = "answer-not-awaited"
+    /// A signal that has come is not found by who waits for it later.
+    case signalNotKept = "signal-not-kept"
+    /// An attempt that ends by waiting uses a retry.
+    case pauseCounted = "pause-counted"
+    /// A task that waits for all of several others goes on after the first.
+    case wokenEarly = "woken-early"
+    /// A step that waits for a group begins while tasks of it run.
+    case joinedEarly = "joined-early"
+    /// A workflow that is run again leaves out the steps that were undone.
+    case undoneNotRedone = "undone-not-redone"
+    /// New kinds of entries are written before a view says that all members read them.
+    case wordsUnraised = "words-unraised"
+
     // Schedules
 
     /// A home does not look whether a firing was decided, nor up to where an earlier home has come.

@@ -35,6 +35,12 @@ public protocol ClusterService: Sendable {
 
     /// Changes a task that waits, or runs one that has ended again, or forgets a dead letter.
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome
+    /// Ends a task that waits for a client. Only the first answer counts.
+    func answer(_ id: TaskID, with answer: ClientAnswer) async throws(Untold) -> AnswerOutcome
+    /// Has a view say that all members read what nodes of 1f272f2 cannot. It returns at once if one does.
+    ///
+    /// - Returns: why that cannot be now; nil: it is so.
+    func useNewWords() async -> SubmissionRefusal?
     /// Runs dead letters of the whole cluster again, or forgets them.
     func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome
     /// The dead letters that fit, by what they have in common.
@@ -88,6 +94,10 @@ public protocol ClusterService: Sendable {
     func extend(_ id: TaskID, with more: WorkflowDraft) async throws(Untold) -> WorkflowExtension
     /// A workflow with the state of all its tasks.
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot
+    /// Those of the refs that steps of the workflow's groups have.
+    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(Untold) -> [String: TaskID]
+    /// Of a task with `TaskSpec.hasPagedParents`, as long as its workflow is open.
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage
     /// How far these workflows are. Those whose owners do not tell are left out.
     func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding]
 
@@ -184,6 +194,8 @@ public struct AcceptedTask: Sendable, Hashable {
     public var createdAt: Timestamp
     /// It was accepted before, for the same request under the same idempotency key; `status` is that of then.
     public var isRepeated: Bool
+    /// The task was there before, and has taken the request in by its unique key.
+    public var isTakenIn = false
 
     public init(
         id: TaskID, status: TaskStatus, owner: NodeName, durability: Durability, holders: [NodeName],
@@ -242,6 +254,8 @@ public enum SubmissionRefusal: Sendable, Hashable {
     case callbackUnsigned
     /// Whether a request with its idempotency key was accepted cannot be told yet: 409, and the same may be sent again.
     case keyPending
+    /// It needs what this member cannot read: 409.
+    case olderMember(NodeName)
 }
 
 extension SubmissionRefusal {
@@ -254,7 +268,8 @@ extension SubmissionRefusal {
         // As soon as any of them has room.
         case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
         case (.full, .diskFull), (.unknownTaskType, _), (.unknownParents, _), (.unconfirmed, _), (.keyConflict, _),
-            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _):
+            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _),
+            (.olderMember, _):
             self
         case (.diskFull, _), (.full, _), (.unavailable, _): other
         }
@@ -314,6 +329,10 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var checkpoint: [UInt8]
     /// Only in lists; nil: it does not wait, or its owner is of an earlier version.
     public var waiting: WaitReason?
+    /// What the attempts of this run have waited for.
+    public var awaited: [Awaited] = []
+    /// Of a workflow.
+    public var groups: [GroupCounts] = []
 
     public init(
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,

@@ -42,8 +42,14 @@ public struct LeasedTask: Sendable, Hashable {
     public var parents: [ParentOutcome?]
     /// What an earlier attempt has left for this one: JSON; empty: nothing.
     public var checkpoint: [UInt8]
+    /// What earlier attempts of its run have waited for.
+    public var awaited: [Awaited]
 
-    public init(lease: WorkerLease, spec: TaskSpec, parents: [ParentOutcome?], checkpoint: [UInt8] = []) {
+    public init(
+        lease: WorkerLease, spec: TaskSpec, parents: [ParentOutcome?], checkpoint: [UInt8] = [],
+        awaited: [Awaited] = []
+    ) {
+        self.awaited = awaited
         self.lease = lease
         self.spec = spec
         self.parents = parents
@@ -66,6 +72,8 @@ public enum LeaseOutcome: Sendable, Hashable {
     case failed(TaskFailure)
     /// It was not begun, or another one may begin it anew.
     case released
+    /// Another attempt is to go on later.
+    indirect case waits(Suspension)
 }
 
 public enum LeaseVerdict: Sendable, Hashable {

@@ -90,8 +90,8 @@ extension ClusterService {
 
 extension TopicMessage {
     /// The metadata under which a task of a message names the topic, and the subscription.
-    public static let topicLabel = "topic"
-    public static let subscriptionLabel = "subscription"
+    public static let topicLabel = TaskSpec.topicLabel
+    public static let subscriptionLabel = TaskSpec.subscriptionLabel
 
     private static let null = Array("null".utf8)
     /// What the payload of a subscription may name: members of the message, as `payload.order.id`, and its topic.

@@ -28,6 +28,17 @@ public struct StepCounts: Sendable, Hashable {
 
     public var total: Int { completed + running + waiting + failed + cancelled }
 
+    public mutating func add(_ group: GroupCounts) {
+        completed += group.completed
+        running += group.running
+        waiting += group.waiting
+        failed += group.failed
+        cancelled += group.cancelled
+    }
+
+    /// All have ended, and not all with success.
+    public var isStuck: Bool { running + waiting == 0 && failed + cancelled > 0 }
+
     public mutating func count(_ status: TaskStatus) {
         switch status {
         case .completed: completed += 1

@@ -44,6 +44,9 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// The metadata under which a workflow has its name.
     public static let nameLabel = "name"
 
+    public static let groupRule =
+        "a workflow may have \(Limits.workflowGroups) groups, with \(Limits.groupedSteps) steps in all"
+
     /// The workflow and its tasks, under these ids.
     public func specs(ids: [TaskID]) -> [TaskSpec] {
         [root(ids[0])] + specs(of: ids[0], ids: Array(ids.dropFirst()))
@@ -95,6 +98,11 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// Whether anybody is to be told of the end of any of it.
     public var hasCallbacks: Bool { callbackURL != nil || steps.contains { $0.spec.callbackURL != nil } }
 
+    /// Whether every member has to be newer than 1f272f2 for it.
+    public var needsNewWords: Bool {
+        plan.pausesOnFailure || steps.contains(where: \.spec.needsNewWords) || taskTypes.contains(TaskSpec.nestedType)
+    }
+
     /// Every task type that it needs.
     public var taskTypes: Set<String> {
         Set(steps.map(\.spec.type) + steps.compactMap(\.compensation?.type) + plan.callbacks.map(\.followUp.type))
@@ -143,4 +151,16 @@ public enum WorkflowExtension: Sendable, Hashable {
     case over
     /// Another one is called so since: 409.
     case taken
+    /// It would have more groups, or steps in groups, than may be: 422.
+    case tooLarge
+}
+
+extension ClusterService {
+    /// The ids of a workflow's steps by their refs: all outside of groups, and those of `refs` that are in one.
+    public func steps(_ refs: [String], of id: TaskID) async throws(Untold) -> [String: TaskID] {
+        let workflow = try await workflow(id)
+        let known = workflow.refs
+        guard !workflow.root.groups.isEmpty else { return known }
+        return known.merging(try await groupedSteps(refs.filter { known[$0] == nil }, of: id)) { first, _ in first }
+    }
 }

@@ -45,6 +45,10 @@ public struct TaskAttempt: Sendable {
     public let workflow: WorkflowAccess?
     /// What an earlier attempt has saved for this one: JSON; empty: nothing.
     public let checkpoint: [UInt8]
+    /// What earlier attempts of this run have waited for, and how that ended. See `AttemptWaits`.
+    public var awaited: [Awaited] = []
+    /// Nil: the attempt runs where the cluster cannot be asked.
+    public var cluster: (any ClusterAccess)?
     private let voice: AttemptReporter
     /// Asks the cluster for a result that is too large to be handed on.
     private let fetch: @Sendable (TaskID) async -> [UInt8]?

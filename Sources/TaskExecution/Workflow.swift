@@ -10,6 +10,10 @@ public struct ChildTask: Sendable, Hashable {
     public var payload: [UInt8]
     /// Tasks that it waits for: their places before it, in the same call.
     public var dependsOn: [Int]
+    /// Which group of the workflow it belongs to. Only groups may have more than `Limits.workflowTasks`.
+    public var group: String?
+    /// It waits for all steps of this group.
+    public var afterGroup: String?
 
     public init(ref: String, taskType: String, payload: [UInt8], dependsOn: [Int] = []) {
         self.ref = ref
@@ -34,7 +38,7 @@ public struct WorkflowAccess: Sendable {
         self.adding = adding
     }
 
-    /// Adds all of them, or none. What is not said of them, their queue, priority, retries and timeout, is as it is with the
+    /// Adds all of them, or none: `Limits.workflowTasks` at most. What is not said of them, their queue, priority, retries and timeout, is as it is with the
     /// handler's own task.
     ///
     /// - Returns: their ids, in order, also of those that were there already.

@@ -55,8 +55,9 @@ struct TaskSpans {
             since = first.leasedAt ?? first.at
         }
         for step in steps where step.token != nil && step.token != record.finalToken {
-            let problem: TaskFailure
+            let problem: TaskFailure?
             switch step.kind {
+            case .suspended: problem = nil
             case .attemptFailed(let failure): problem = failure
             case .interrupted(let isBlamed):
                 // It was given back, and nothing had begun.

@@ -91,6 +91,7 @@ private struct StableHash {
             mix(settings.tokens) { $0.mix($1) }
         }
         if settings.isSealed { mix("sealed") }
+        if settings.vocabulary > 0 { mix(settings.vocabulary) }
         mix(settings.applied) { hash, change in
             hash.mix(change.id)
             hash.mix(UInt64(change.refusal?.rawValue ?? 0))

@@ -28,6 +28,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case workflow = 25
     case extend = 26
     case standings = 77
+    case groupedSteps = 85
+    case pagedParents = 86
     case claim = 30
     case schedules = 31
     case keep = 48

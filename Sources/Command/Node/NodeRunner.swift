@@ -62,12 +62,14 @@ struct NodeRunner {
         let renewals = Task { [logger] in await https?.run(logger) }
         defer { renewals.cancel() }
         let outbound = try OutboundHTTP(reach: settings.outbound)
+        let nested = NestedWorkflowHandler()
         let node: Node
         do {
             node = try Node(
                 try await configuration(seeds, https), registry: settings.registry,
-                handlers: Self.handlers(settings, outbound, outside: NodeVerb.attemptProgram), lock: lock,
+                handlers: Self.handlers(settings, outbound, outside: NodeVerb.attemptProgram) + [nested], lock: lock,
                 logger: logger)
+            nested.open(DirectAPI(service: node.service, logger: logger))
         } catch {
             await outbound.shutdown()
             throw error is Door.Refusal ? CommandFailure("this node does not start: \(error)", code: 78) : error

@@ -58,6 +58,9 @@ enum OpenAPI {
                 content["application/x-ndjson"] = ["schema": ["type": "string", "description": "One task a line."]]
             }
             members["requestBody"] = ["required": .bool(!operation.isBodyOptional), "content": .object(content)]
+        } else if operation.takesBytes {
+            let bytes: JSONValue = ["schema": ["type": "string", "format": "binary"]]
+            members["requestBody"] = ["required": false, "content": ["application/octet-stream": bytes]]
         }
         return .object(members)
     }

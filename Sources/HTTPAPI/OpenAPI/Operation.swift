@@ -29,6 +29,8 @@ struct Operation: Sendable {
     var isBodyOptional = false
     /// Also takes NDJSON.
     var takesLines = false
+    /// Takes a body of any media type, and has no schema.
+    var takesBytes = false
     let answers: [Answer]
     /// Problems that it answers besides those of every request.
     var problems: [Problem.Kind] = []

@@ -23,10 +23,14 @@ extension Route {
             patterns: .task,
             operation: Operation(
                 id: "retryTask",
-                summary: "Begins a new run of a task that has failed, was cancelled, or has expired.",
-                parameters: [.id],
+                summary:
+                    "Begins a new run of a task that has failed, was cancelled, or has expired. Its workflow goes on.",
+                parameters: [.id], body: "Retry", isBodyOptional: true,
                 answers: [.init(status: 200, description: "The task: pending, in its new run.", schema: "Task")],
-                problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
+                problems: [
+                    .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .olderMember,
+                ]),
             handler: { try await $0.retry($1) }),
         Route(
             method: .get, path: "/api/tasks/{id}/events", aliases: ["/tasks/{id}/events"], scope: .task,
@@ -60,7 +64,11 @@ extension API {
     func retry(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        return try await carryOut(.retry, for: id)
+        let payload = try MendingParser.payload(of: request)
+        if let response = await retryWithWorkflow(id, payload) { return response }
+        guard let payload else { return try await carryOut(.retry, for: id) }
+        try await requireNewWords()
+        return try await carryOut(.mend([NewPayload(ref: "", payload: payload)]), for: id)
     }
 
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws -> Response {
@@ -99,7 +107,8 @@ extension API {
             return Problem(
                 .full, "the node that owns task \(id) has no room for another open task", id: id,
                 headers: [.retryAfter: "1"])
-        case .done, .unknown, .unsettled: return Problem.unavailable("task \(id) is changing: try again")
+        case .done, .unknown, .unsettled, .needsNoAnswer, .early, .beyondMending, .noSuchFailure:
+            return Problem.unavailable("task \(id) is changing: try again")
         }
     }
 

@@ -25,6 +25,15 @@ extension SubmissionParser {
                 reader.report(entry, "must be the id of a task, got null")
                 continue
             }
+            if try reader.parser.peek() == .object {
+                guard let name = try reader.signalParent(entry) else { continue }
+                if spec.signals.contains(where: { $0.name == name }) {
+                    reader.report(entry, "given twice")
+                } else {
+                    spec.depend(onSignal: name)
+                }
+                continue
+            }
             guard let text = try reader.string(entry, "the id of a task") else { continue }
             if let id = TaskID(text) {
                 if spec.dependencies.parents.contains(id) {
@@ -47,4 +56,42 @@ extension SubmissionParser {
         }
         spec.dependencies = .none
     }
+}
+
+extension FieldReader {
+    /// `{"signal": NAME}`, which comes next.
+    mutating func signalParent(_ pointer: String) throws(JSONError) -> String? {
+        try parser.beginObject()
+        var members = Members(of: ["signal"], at: pointer)
+        var name: String?
+        while let (_, place) = try next(&members) { name = try signal(place) }
+        if !members.met.contains("signal") { report(pointer + "/signal", "is required") }
+        return name
+    }
+
+    /// The name of a signal.
+    mutating func signal(_ pointer: String) throws(JSONError) -> String? {
+        guard let name = try string(pointer, "the name of a signal", orNull: false) else { return nil }
+        guard Self.isSignal(name) else {
+            report(pointer, "\(Self.signalRule), got \(quoted(name))")
+            return nil
+        }
+        return name
+    }
+
+    static let signalRule = "must be 1...\(Limits.signalBytes) bytes without control characters"
+
+    static func isSignal(_ name: String) -> Bool {
+        (1...Limits.signalBytes).contains(name.utf8.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }
+    }
+}
+
+extension Schemas {
+    static let signalName: JSONValue = [
+        "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.signalBytes)),
+        "pattern": "^[^\\u0000-\\u001f\\u007f]+$",
+    ]
+    static let signalParent: JSONValue = [
+        "type": "object", "additionalProperties": false, "required": ["signal"], "properties": ["signal": signalName],
+    ]
 }

@@ -14,12 +14,13 @@ struct SubmissionParser {
     }
 
     var reader: FieldReader
-    private let now: Timestamp
+    let now: Timestamp
     private let settings: ClusterSettings?
     var spec = TaskSpec(type: "")
     var runAt: Timestamp?
     var expiresAt: Timestamp?
     var keys: KeyFields
+    var unique: UniqueFields?
     private var isScheduled = false
     /// Fields that were met, and under which name.
     private var met: [(field: TaskField, name: String)] = []
@@ -73,7 +74,7 @@ struct SubmissionParser {
     private func isSettled(_ field: TaskField) -> Bool { isNamed(field) || declared.contains(field) }
 
     /// Given, and not as null.
-    private func isNamed(_ field: TaskField) -> Bool {
+    func isNamed(_ field: TaskField) -> Bool {
         values.contains { value in
             value.field == field && reader.parser.bytes[value.range].last != UInt8(ascii: "l")
         }
@@ -91,6 +92,8 @@ struct SubmissionParser {
         while let key = try reader.parser.nextKey(isFirst: &isFirst) { try readField(key) }
         takeDefaults()
         checkTogether()
+        if let unique { settle(unique) }
+        if spec.type.hasPrefix(TaskSpec.reservedTypes) { checkOwnType() }
         settleKey()
         return reader.errors.isEmpty ? .spec(spec) : .invalid(reader.errors)
     }
@@ -135,7 +138,7 @@ struct SubmissionParser {
             return reader.report(
                 pointer, "must be 1...\(Limits.nameBytes) bytes without control characters, got \(quoted(type))")
         }
-        guard !type.hasPrefix(TaskSpec.reservedTypes) else {
+        guard !type.hasPrefix(TaskSpec.reservedTypes) || TaskSpec.submittableTypes.contains(type) else {
             return reader.report(
                 pointer,
                 "types that begin with \"\(TaskSpec.reservedTypes)\" are the cluster's own, got \(quoted(type))")
@@ -198,6 +201,24 @@ struct SubmissionParser {
         }
         if let retries = queue.maxRetries, isOpen(.maxRetries) { spec.retry.maxRetries = retries }
         if let timeout = queue.timeout, isOpen(.timeout) { spec.timeout = timeout }
+    }
+
+    /// What the cluster's own types need, and cannot have.
+    private mutating func checkOwnType() {
+        if spec.isWait {
+            if isScheduled { reader.report("/task_type", "a schedule cannot have it: nobody would complete its tasks") }
+            for field in [TaskField.delay, .runAt, .orderingKey, .unique] where isNamed(field) {
+                reader.report("/\(field.rawValue)", "a task that a client completes cannot have it")
+            }
+            if isNamed(.expiresAt), !spec.dependencies.isEmpty {
+                reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
+            }
+        } else if spec.type == TaskSpec.nestedType {
+            if spec.delivery == .atMostOnce { reader.report("/delivery", "a task that waits for a workflow starts twice") }
+            for error in WorkflowParser.errors(inNested: spec.payload, now: now, settings: settings) {
+                reader.report("/payload" + error.pointer, error.detail)
+            }
+        }
     }
 
     private mutating func checkTogether() {

@@ -25,6 +25,7 @@ enum TaskField: String, CaseIterable {
     case onDependencyFailure = "on_dependency_failure"
     case callbackURL = "callback_url"
     case submittedBy = "submitted_by"
+    case unique
 
     /// What nearly every task has is compared first: that costs less than the search among all names.
     init?(_ name: String) {
@@ -54,7 +55,7 @@ enum TaskField: String, CaseIterable {
         case .expiresIn, .delivery, .resultTTL, .metadata, .submittedBy: place != .followUp
         case .delay: place == .subscription || place == .workflow
         case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: place == .workflow
-        case .idempotencyKey, .idempotencyWindow, .orderingKey: false
+        case .idempotencyKey, .idempotencyWindow, .orderingKey, .unique: false
         }
     }
 }
@@ -105,8 +106,9 @@ extension Schemas {
             text("Keys take turns within their queue and priority.", upTo: Limits.fairnessKeyBytes)
         case .dependsOn:
             [
-                "type": ["array", "null"], "items": uuid, "maxItems": .integer(Int64(Limits.dependencies)),
-                "uniqueItems": true, "description": "Ids of tasks that have to end first: it is blocked until then.",
+                "type": ["array", "null"], "items": ["anyOf": [uuid, signalParent]],
+                "maxItems": .integer(Int64(Limits.dependencies)), "uniqueItems": true,
+                "description": "Ids of tasks that have to end first, and signals: it is blocked until then.",
             ]
         case .onDependencyFailure:
             described(
@@ -115,6 +117,7 @@ extension Schemas {
             )
         case .callbackURL: callbackURL
         case .submittedBy: text("Who submitted it.", upTo: Limits.submitterBytes)
+        case .unique: unique
         }
     }
 
@@ -171,6 +174,7 @@ extension SubmissionParser {
         case .fairnessKey: spec.fairnessKey = try reader.text(pointer, upTo: Limits.fairnessKeyBytes)
         case .callbackURL: spec.callbackURL = try reader.webAddress(pointer)
         case .submittedBy: spec.submittedBy = try reader.text(pointer, upTo: Limits.submitterBytes)
+        case .unique: unique = try reader.unique(pointer)
         }
     }
 }

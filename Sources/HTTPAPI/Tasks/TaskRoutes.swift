@@ -22,7 +22,7 @@ extension Route {
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
-                    .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .tooManyTaskTypes,
+                    .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .tooManyTaskTypes, .olderMember,
                 ]),
             handler: { try await $0.submit($1) }),
         Route(
@@ -256,6 +256,8 @@ extension API {
                 "this idempotency key was used for another request: task \(id); nothing was accepted. Use a new key for "
                     + "a new task", id: id, headers: [.location: "/api/tasks/\(id)"])
         case .callbackUnsigned: .callbackUnsigned
+        case .olderMember(let node):
+            Problem(.olderMember, "\(node) runs a version that cannot read this: upgrade it first; nothing was done")
         case .late: .invalid("/expires_at", SubmissionParser.mustBeLater(than: clock()))
         case .keyPending:
             Problem(
@@ -414,7 +416,12 @@ extension API {
         let id = try taskID(request)
         let gone = Problem(.alreadyFinished, "task \(id) has ended: nothing is left to cancel", id: id)
         switch try await ask(about: id, gone: gone, { try await service.cancel(id) }) {
-        case .cancelled(let task): return json(TaskDocument(task), reserving: size(of: task))
+        case .cancelled(let task):
+            if task.spec.type == TaskSpec.nestedType, let inner = task.awaited.last {
+                // Dropped: the task is cancelled, and its document names the workflow for who wants to make sure.
+                _ = try? await service.cancel(inner.id)
+            }
+            return json(TaskDocument(task), reserving: size(of: task))
         case .requested(let task): return json(TaskDocument(task), status: .accepted, reserving: size(of: task))
         case .finished(let task):
             throw Problem(.alreadyFinished, "task \(id) is \(task.status.name): nothing is left to cancel", id: id)

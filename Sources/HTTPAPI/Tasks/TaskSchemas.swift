@@ -35,7 +35,8 @@ extension Schemas {
             "level": words(["replicated", "degraded", "local"]),
             "holders": described(array(string), "The nodes that hold the task, the owner first."),
         ]), "created_at": time,
-    ])
+        "taken_in": described(boolean, "With a unique key: whether a task that was there has taken the request in."),
+    ], optional: ["taken_in"])
 
     private static let batchResult = object([
         "accepted": count, "rejected": count,
@@ -68,25 +69,31 @@ extension Schemas {
         "depends_on": array(uuid),
         "on_dependency_failure": nullable(words(TaskDependencies.FailurePolicy.allCases.map(\.name))),
         "parents": described(
-            array(
-                object(
-                    [
-                        "id": uuid, "status": nullable(words(ParentOutcome.End.allCases.map(\.name))),
-                        "result_bytes": count, "result": [:],
-                        "error": nullable(failure),
-                    ], optional: ["result"])),
+            array(parent),
             "The tasks of depends_on, as the task sees them; status is null until one has ended. A result that is too large to be "
                 + "handed on is left out."),
         "callback": described(
             nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
             "Who is told of its end: the task that tells exists once this one has ended. Its status is known while a "
                 + "ledger has both, and is not in listings."),
+        "unique": object(["key": string, "on_repeat": string, "requests": count]),
+        "awaited": described(array(parent), "What its attempts have waited for; status is null if that has not ended."),
+        "group": string, "after_group": string,
     ]) { $1 }
+
+    private static let seldom: Set<String> = ["unique", "awaited", "group", "after_group"]
+
+    static let parent = object(
+        [
+            "id": uuid, "status": nullable(words(ParentOutcome.End.allCases.map(\.name))), "result_bytes": count,
+            "result": [:], "error": nullable(failure), "signal": string, "ref": string,
+        ], optional: ["result", "signal", "ref"])
 
     private static let anything: JSONValue = [:]
 
     private static let taskSummary = object(
-        taskProperties.merging(["waiting": described(nullable(waitReason), "Why it waits; null: it does not.")]) { $1 })
+        taskProperties.merging(["waiting": described(nullable(waitReason), "Why it waits; null: it does not.")]) { $1 },
+        optional: seldom)
 
     private static let task = object(
         taskProperties.merging([
@@ -100,7 +107,7 @@ extension Schemas {
             "result_bytes": nullable(count),
             "result_holders": described(
                 array(string), "The nodes that keep a large result; none: it is with the task, or lost."),
-        ]) { $1 })
+        ]) { $1 }, optional: seldom)
 
     private static let taskList = object([
         "tasks": array(reference("TaskSummary")), "next_cursor": nullable(uuid),

@@ -74,6 +74,9 @@ extension API {
         guard let token = confined else { return nil }
         guard token.covers(queue: spec.queue) else { return .outside(token, "the queue is \(quoted(spec.queue))") }
         guard token.covers(type: spec.type) else { return .outside(token, "the type is \(quoted(spec.type))") }
+        guard spec.type != TaskSpec.nestedType, spec.signals.isEmpty else {
+            return .outside(token, "workflows and signals are about tasks of all queues and types")
+        }
         var hidden: [Int] = []
         for (position, parent) in spec.dependencies.parents.enumerated() {
             do throws(Problem) {
@@ -83,6 +86,23 @@ extension API {
             }
         }
         return hidden.isEmpty ? nil : problem(of: .unknownParents(hidden), taskType: spec.type)
+    }
+
+    /// An attempt is told the results of what it has waited for. One that may not know them fails, and holds up no other outcome.
+    func withinPatterns(_ outcomes: [LeaseParser.Outcome]) async throws(Problem) -> [LeaseParser.Outcome] {
+        guard let token = confined else { return outcomes }
+        var checked = outcomes
+        for (place, entry) in outcomes.enumerated() {
+            guard case .waits(let suspension) = entry.outcome else { continue }
+            for awaited in suspension.awaited {
+                if awaited.signal == nil, try await isWithinPatterns(awaited.id) == true { continue }
+                let problem = Problem.outside(token, "it waits for a signal, or for a task that is not among these")
+                checked[place].outcome = .failed(
+                    TaskFailure(type: "cannot_wait", message: problem.document.detail, isRetryable: false))
+                break
+            }
+        }
+        return checked
     }
 
     func requireWithinPatterns(types: [String]) throws(Problem) {

@@ -13,6 +13,8 @@ enum Scope: String, CaseIterable, Sendable {
     case admin
     /// What became of one task: for who submits, for who reads, and for workers, who need the results of its parents.
     case task
+    /// Files: for who submits, and for workers, whose tasks make some.
+    case contribute
 
     /// A token needs one of these.
     var holders: TokenScopes {
@@ -24,6 +26,7 @@ enum Scope: String, CaseIterable, Sendable {
         case .read: .read
         case .admin: .admin
         case .task: [.submit, .work, .read]
+        case .contribute: [.submit, .work]
         }
     }
 

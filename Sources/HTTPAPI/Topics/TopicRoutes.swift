@@ -188,7 +188,7 @@ extension API {
         try await declareTypes(of: request)
         // Else every message that fits would be refused, for all its subscribers.
         let types = service.taskTypes
-        guard types.contains(task.type) else {
+        guard types.contains(task.type) || task.type == TaskSpec.nestedType else {
             throw Problem.unknownTaskType(
                 task.type, nearest: nearestName(to: task.type, among: types), at: "/task/task_type")
         }

@@ -10,7 +10,8 @@ struct LeaseParser {
     private static let requestNames = [
         "worker", "task_types", "queues", "max", "wait", "lease_seconds", "holding", "outcomes",
     ]
-    private static let outcomeNames = ["lease", "result", "error", "release"]
+    private static let outcomeNames = ["lease", "result", "error", "release", "wait"]
+    private static let waitNames = ["seconds", "signals", "tasks", "any", "checkpoint"]
     private static let errorNames = ["type", "message", "retryable", "retry_after"]
 
     private static let newsNames = ["progress", "note", "checkpoint"]
@@ -193,7 +194,7 @@ struct LeaseParser {
     }
 
     private mutating func outcome(_ pointer: String) throws(JSONError) -> Outcome? {
-        let expected = "an object with \"lease\" and one of \"result\", \"error\" and \"release\""
+        let expected = "an object with \"lease\" and one of \"result\", \"error\", \"wait\" and \"release\""
         guard try reader.next(is: .object, pointer, expected, orNull: false) else { return nil }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.outcomeNames, at: pointer)
@@ -207,6 +208,7 @@ struct LeaseParser {
                 }
             case "result": outcome = .completed(try result(place))
             case "error": outcome = try failure(place).map { .failed($0) }
+            case "wait": outcome = try suspension(place).map { .waits($0) }
             default:
                 guard try reader.bool(place) == true else {
                     reader.report(place, "must be true, or left out")
@@ -218,7 +220,7 @@ struct LeaseParser {
         if !members.met.contains("lease") { reader.report(pointer + "/lease", "is required") }
         let ends = members.met.filter { $0 != "lease" }
         if ends.count != 1 {
-            reader.report(pointer, "must have one of \"result\", \"error\" and \"release\", got \(ends.count)")
+            reader.report(pointer, "must have one of \"result\", \"error\", \"wait\" and \"release\", got \(ends.count)")
         }
         guard let lease, let outcome else { return nil }
         return (lease, outcome)
@@ -277,6 +279,40 @@ struct LeaseParser {
             }
         }
         return failure
+    }
+
+    /// Body of `POST /api/leases/{lease}/wait`.
+    static func suspension(_ body: [UInt8]) throws(Problem) -> Suspension {
+        try read(body, in: "wait") { (parser) throws(JSONError) in try parser.suspension("") } ?? Suspension()
+    }
+
+    private mutating func suspension(_ pointer: String) throws(JSONError) -> Suspension? {
+        let expected = "an object with some of \(Self.waitNames.joined(separator: ", "))"
+        guard try reader.next(is: .object, pointer, expected, orNull: false) else { return nil }
+        let errorsBefore = reader.errors.count
+        try reader.parser.beginObject()
+        var members = FieldReader.Members(of: Self.waitNames, at: pointer)
+        var (tasks, signals) = ([TaskID](), [String]())
+        var wait = Suspension()
+        while let (key, place) = try reader.next(&members) {
+            switch key {
+            case "seconds": wait.delay = try reader.seconds(place, upTo: Limits.horizonSeconds)
+            case "any": wait.isAny = try reader.bool(place) ?? false
+            case "checkpoint": wait.checkpoint = try checkpoint(place)
+            case "signals":
+                try elements(place, upTo: Limits.awaited, orNull: true) { (parser, place) throws(JSONError) in
+                    if let name = try parser.reader.signal(place) { signals.append(name) }
+                }
+            default:
+                tasks = try strings(place, upTo: Limits.awaited, orNull: true) { reader, text, place in
+                    if TaskID(text) == nil { reader.report(place, "must be the id of a task, got \(quoted(text))") }
+                    return TaskID(text)
+                }
+            }
+        }
+        wait.awaited = Suspension(tasks: tasks, signals: signals).awaited
+        if reader.errors.count == errorsBefore, let excess = wait.excess { reader.report(pointer, excess) }
+        return wait
     }
 
     // MARK: Parts

@@ -40,6 +40,9 @@ extension Route {
         end("fail", "The attempt has failed.", body: "LeaseError") { body throws(Problem) in
             .failed(try LeaseParser.failure(body))
         },
+        end("wait", "The next attempt goes on later: no retry is used.", body: "LeaseWait") { body throws(Problem) in
+            .waits(try LeaseParser.suspension(body))
+        },
         end("release", "The attempt was not begun, or is to begin anew: no retry is used.", body: nil) { _ in .released
         },
         Route(
@@ -112,6 +115,7 @@ extension API {
         wish.card = try WorkerCard(of: request.headers)
         try requireWithinPatterns(wish)
         try await requireWithinPatterns(outcomes.map(\.lease))
+        outcomes = try await withinPatterns(outcomes)
         var settled = outcomes.isEmpty ? (verdicts: [], tasks: []) : await service.settle(outcomes, asking: wish)
         if request.client.hasLeft, !settled.tasks.isEmpty {
             // Nobody would get them: others need not wait until their leases end.
@@ -159,7 +163,7 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         let outcomes = try LeaseParser.outcomes(request.body)
         try await requireWithinPatterns(outcomes.map(\.lease))
-        let verdicts = documents(await service.settle(outcomes), on: outcomes)
+        let verdicts = documents(await service.settle(try await withinPatterns(outcomes)), on: outcomes)
         return json(VerdictsDocument(verdicts), reserving: 256 * (verdicts.count + 1))
     }
 
@@ -170,12 +174,12 @@ extension API {
         return lease
     }
 
-    /// `POST /api/leases/{lease}/complete`, `fail` and `release`
+    /// `POST /api/leases/{lease}/complete`, `fail`, `wait` and `release`
     func end(_ request: APIRequest, _ outcome: ([UInt8]) throws(Problem) -> LeaseOutcome) async throws -> Response {
         let lease = try workerLease(request)
         _ = try request.query([])
         if !request.body.isEmpty { _ = try BodyFormat.of(request.headers, allowsLines: false) }
-        switch await service.settle([(lease, try outcome(request.body))]).first {
+        switch await service.settle(try await withinPatterns([(lease, try outcome(request.body))])).first {
         case .settled(let isRecorded, let status, let next):
             return json(VerdictDocument(lease, isRecorded: isRecorded, status: status, next: next))
         case .unavailable(let reason): throw Problem.unavailable(reason)

@@ -10,7 +10,7 @@ extension Schemas {
         "LeaseRequest": leaseRequest, "Leases": leases, "LeaseOutcomes": leaseOutcomes, "LeaseVerdict": leaseVerdict,
         "LeaseVerdicts": object(["outcomes": array(reference("LeaseVerdict"))]), "LeaseResult": leaseResult,
         "LeaseError": leaseError, "LeaseExtension": leaseExtension, "ExtendedLease": extendedLease,
-        "LeaseProgress": leaseProgress, "NotedProgress": notedProgress,
+        "LeaseProgress": leaseProgress, "NotedProgress": notedProgress, "LeaseWait": leaseWait,
     ]
 
     private static let lease = described(string, "As it was given; it means nothing to a worker.")
@@ -51,12 +51,23 @@ extension Schemas {
     static let leaseOutcomes = some(
         [
             "type": "object", "additionalProperties": false, "required": ["lease"],
-            "oneOf": [["required": ["result"]], ["required": ["error"]], ["required": ["release"]]],
+            "oneOf": [["required": ["result"]], ["required": ["error"]], ["required": ["release"]], ["required": ["wait"]]],
             "properties": [
-                "lease": lease, "result": described([:], "Any JSON."), "error": leaseError,
+                "lease": lease, "result": described([:], "Any JSON."), "error": leaseError, "wait": leaseWait,
                 "release": ["const": true, "description": "It was not begun, or is to begin anew."],
             ],
         ], upTo: Limits.leasesOfWorker)
+
+    static let leaseWait: JSONValue = [
+        "type": "object", "additionalProperties": false, "minProperties": 1,
+        "properties": [
+            "seconds": seconds("After which the next attempt begins in any case.", upTo: Limits.horizonSeconds),
+            "signals": nullable(some(signalName, upTo: Limits.awaited)),
+            "tasks": nullable(some(uuid, upTo: Limits.awaited)),
+            "any": described(nullable(boolean), "The first of the signals and tasks is enough (false)."),
+            "checkpoint": described([:], "Any JSON of at most \(Limits.checkpointBytes) bytes, for the next attempt."),
+        ],
+    ]
 
     static let leaseResult: JSONValue = [
         "type": "object", "additionalProperties": false,
@@ -106,7 +117,9 @@ extension Schemas {
                     "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
                     "submitted_by": nullable(string), "parents": array(["type": "object"]),
                     "checkpoint": described([:], "What an earlier attempt has left for this one."),
-                ]),
+                    "awaited": described(array(parent), "What earlier attempts have waited for, and how that ended."),
+                    "paged_parents": described(boolean, "All its parents are at /api/tasks/{id}/parents."),
+                ], optional: ["awaited", "paged_parents"]),
             ])),
         "stop": described(
             array(object(["lease": lease, "reason": words(StoppedLease.Reason.allCases.map(\.name))])),

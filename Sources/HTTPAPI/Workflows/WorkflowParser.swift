@@ -7,26 +7,32 @@ import ApusViews
 /// Reads a submitted workflow: JSON in, a valid draft or all that is wrong with it out.
 ///
 /// Its tasks are read as any submitted task is (`SubmissionParser`), after what belongs to workflows alone was taken out:
-/// `ref`, `depends_on` (refs of this workflow, or ids of tasks that exist), `compensate`, `gather`.
+/// `ref`, `depends_on` (refs of this workflow, or ids of tasks that exist), `compensate`, `gather`, and what is about groups.
 struct WorkflowParser {
     /// A task before the refs of all tasks are known.
-    private struct Raw {
+    struct Raw {
         var ref: String
         var spec: TaskSpec?
         var needs: [String] = []
         var policy: TaskDependencies.FailurePolicy?
         var gather: Gather?
         var compensation: FollowUp?
+        var signals: [String] = []
+        var group: String?
+        var afterGroup: String?
+        /// Milliseconds.
+        var patience: UInt64?
         /// Where it stands in the body.
         var pointer: String
     }
 
     /// What the tasks of workflows have, and others have not, or otherwise.
     private static let own: Set<String> = [
-        "ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy",
+        "ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group",
+        "wait_at_most",
     ]
 
-    private enum Gather {
+    enum Gather {
         case all
         case some(Int)
     }
@@ -34,56 +40,82 @@ struct WorkflowParser {
     private let now: Timestamp
     /// What the queues of its tasks say where the tasks do not.
     private let settings: ClusterSettings?
-    /// Tasks that the workflow has already, if it is one that exists.
-    private let known: [String: TaskID]?
+    /// They are more tasks for a workflow that exists.
+    let isExtension: Bool
     private var keys: KeyFields
-    private var errors: [ProblemDocument.Item] = []
-    private var name: String?
-    private var callbackURL: String?
-    private var plan = WorkflowPlan()
-    private var tasks: [Raw] = []
-    private var hasList = false
-    private var hasChain = false
-    private var gathered: Raw?
+    private(set) var errors: [ProblemDocument.Item] = []
+    private(set) var name: String?
+    private(set) var callbackURL: String?
+    private(set) var plan = WorkflowPlan()
+    var tasks: [Raw] = []
+    private(set) var hasList = false
+    private(set) var hasChain = false
+    private(set) var gathered: Raw?
+    /// More parts follow.
+    private(set) var hasMore = false
+    /// This part is the last one.
+    private(set) var isLast = false
 
-    private init(now: Timestamp, key: String?, settings: ClusterSettings?, known: [String: TaskID]?) {
-        self.now = now
-        keys = KeyFields(header: key)
-        self.settings = settings
-        self.known = known
-    }
-
+    /// Reads the body.
+    ///
     /// - Parameters:
     ///   - key: the header `Idempotency-Key`.
     ///   - settings: what the tasks' queues say where the tasks do not.
-    ///   - known: more tasks for a workflow that exists; those that it has already are left out of the draft, and may
-    ///     be waited for.
-    static func parse(
-        _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
-        known: [String: TaskID]? = nil
-    ) throws(Problem) -> WorkflowDraft {
-        var workflow = WorkflowParser(now: now, key: key, settings: settings, known: known)
+    init(
+        _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings?, isExtension: Bool
+    ) throws(Problem) {
+        self.now = now
+        keys = KeyFields(header: key)
+        self.settings = settings
+        self.isExtension = isExtension
         do {
             var parser = JSONPullParser(body)
-            try workflow.read(&parser)
+            try read(&parser)
             try parser.finish()
         } catch {
             throw Problem.malformed(error)
         }
-        var draft = workflow.draft()
-        // The same request is one with the same bytes.
-        draft.idempotency = workflow.keys.idempotency(of: Fingerprint.of(body))
-        if let problem = workflow.keys.problem { workflow.report(problem.pointer, problem.detail) }
-        guard workflow.errors.isEmpty else {
-            throw Problem.invalid(workflow.errors, in: "workflow", effect: "nothing was accepted")
+    }
+
+    /// - Parameter known: the steps of a workflow that exists, if these are more tasks for it.
+    static func parse(
+        _ body: [UInt8], now: Timestamp, key: String? = nil, settings: ClusterSettings? = nil,
+        known: [String: TaskID]? = nil
+    ) throws(Problem) -> WorkflowDraft {
+        var workflow = try WorkflowParser(body, now: now, key: key, settings: settings, isExtension: known != nil)
+        return try workflow.finish(body, known: known ?? [:])
+    }
+
+    /// What is wrong with the payload of a task that starts a workflow.
+    static func errors(inNested body: [UInt8], now: Timestamp, settings: ClusterSettings?) -> [ProblemDocument.Item] {
+        do {
+            let draft = try parse(body, now: now, settings: settings)
+            guard draft.idempotency != nil || draft.steps.last?.ref == TaskSpec.gateRef else { return [] }
+            let detail = "may have neither \"idempotency_key\" nor \"more\": its task submits it, once and whole"
+            return [ProblemDocument.Item(pointer: "", detail: detail)]
+        } catch {
+            let errors = error.document.errors
+            return errors.isEmpty ? [ProblemDocument.Item(pointer: "", detail: error.document.detail)] : errors
         }
+    }
+
+    /// All that its tasks are called, and wait for.
+    var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.needs }).sorted() }
+
+    /// - Parameter known: steps that the workflow has already. They are left out of the draft, and may be waited for.
+    mutating func finish(_ body: [UInt8], known: [String: TaskID]) throws(Problem) -> WorkflowDraft {
+        var draft = draft(known)
+        // The same request is one with the same bytes.
+        draft.idempotency = keys.idempotency(of: Fingerprint.of(body))
+        if let problem = keys.problem { report(problem.pointer, problem.detail) }
+        guard errors.isEmpty else { throw Problem.invalid(errors, in: "workflow", effect: "nothing was accepted") }
         guard draft.cost <= Limits.workflowBytes else {
             throw Problem.invalid("/tasks", "must take at most \(Limits.workflowBytes) bytes, take about \(draft.cost)")
         }
         return draft
     }
 
-    private mutating func report(_ pointer: String, _ detail: String) {
+    mutating func report(_ pointer: String, _ detail: String) {
         guard errors.count < APILimits.reportedErrors else { return }
         errors.append(ProblemDocument.Item(pointer: pointer, detail: detail))
     }
@@ -116,21 +148,26 @@ struct WorkflowParser {
 
     private static let members = [
         "name", "tasks", "chain", "gather", "on_task_failure", "on_success", "on_failure", "always", "idempotency_key",
-        "idempotency_window", "callback_url",
+        "idempotency_window", "callback_url", "more",
     ]
 
     private mutating func readMember(
         _ key: String, _ pointer: String, _ parser: inout JSONPullParser
     ) throws(JSONError) {
         var reader = FieldReader(parser, limit: APILimits.reportedErrors)
-        switch known != nil && key != "tasks" ? "" : key {
+        let isAllowed = isExtension ? key == "tasks" || key == "last" : key != "last"
+        switch isAllowed ? key : "" {
+        case "more": hasMore = try reader.bool(pointer) ?? false
+        case "last": isLast = try reader.bool(pointer) ?? false
         case "name":
             name = try reader.string(pointer)
             if let name, !(1...Limits.metadataValueBytes).contains(name.utf8.count) {
                 reader.report(pointer, "must be 1...\(Limits.metadataValueBytes) bytes")
             }
         case "on_task_failure":
-            if let word = try reader.word(pointer, of: ["stop", "continue"]) { plan.stopsOnFailure = word == "stop" }
+            guard let word = try reader.word(pointer, of: ["stop", "continue", "pause"]) else { break }
+            plan.stopsOnFailure = word == "stop"
+            plan.pausesOnFailure = word == "pause"
         case "idempotency_key": try keys.readKey(pointer, &reader)
         case "idempotency_window": try keys.readWindow(pointer, &reader)
         case "callback_url": callbackURL = try reader.webAddress(pointer)
@@ -154,8 +191,8 @@ struct WorkflowParser {
             return
         default:
             try reader.parser.skipValue()
-            if known != nil, Self.members.contains(key) {
-                reader.report(pointer, "a workflow that exists takes \"tasks\" and nothing else")
+            if isExtension, Self.members.contains(key) {
+                reader.report(pointer, "a workflow that exists takes \"tasks\" and \"last\", nothing else")
             } else {
                 reader.reportUnknown(key, pointer, among: Self.members)
             }
@@ -175,7 +212,9 @@ struct WorkflowParser {
             guard position < Limits.workflowTasks else {
                 try parser.skipValue()
                 if position == Limits.workflowTasks {
-                    report(pointer, "must have at most \(Limits.workflowTasks) tasks")
+                    report(
+                        pointer,
+                        "must have at most \(Limits.workflowTasks) tasks: put more into a \"group\", and send them in parts")
                 }
                 continue
             }
@@ -186,7 +225,7 @@ struct WorkflowParser {
                 continue
             }
             var task = try readTask(entry, defaultRef: isChain ? "\(position + 1)" : nil, &parser)
-            if isChain, !task.needs.isEmpty {
+            if isChain, !task.needs.isEmpty || !task.signals.isEmpty {
                 report(entry + "/depends_on", "a task of a chain waits for the one before it: leave it out")
             }
             if isChain, let before = tasks.last { task.needs = [before.ref] }
@@ -241,7 +280,10 @@ struct WorkflowParser {
                         reader.report(member, "must be 1...\(Limits.nameBytes) bytes")
                     }
                 }
-            case "depends_on": raw.needs = try names(member, &reader)
+            case "depends_on": raw.needs = try names(member, &reader, signals: &raw.signals)
+            case "group": raw.group = try reader.text(member, upTo: Limits.nameBytes)
+            case "after_group": raw.afterGroup = try reader.text(member, upTo: Limits.nameBytes)
+            case "wait_at_most": raw.patience = try reader.seconds(member, upTo: Limits.horizonSeconds)
             case "on_dependency_failure": raw.policy = try reader.choice(member, \.name)
             case "gather", "policy": raw.gather = try gather(member, &reader)
             default:
@@ -256,7 +298,10 @@ struct WorkflowParser {
         return rest + [UInt8(ascii: "}")]
     }
 
-    private func names(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> [String] {
+    /// - Returns: an empty name in the place of each signal.
+    private func names(
+        _ pointer: String, _ reader: inout FieldReader, signals: inout [String]
+    ) throws(JSONError) -> [String] {
         guard try reader.next(is: .array, pointer, "an array of refs") else { return [] }
         try reader.parser.beginArray()
         var names: [String] = []
@@ -271,6 +316,13 @@ struct WorkflowParser {
                 continue
             }
             let entry = "\(pointer)/\(names.count)"
+            if try reader.parser.peek() == .object {
+                let signal = try reader.signalParent(entry)
+                if let signal, signals.contains(signal) { reader.report(entry, "given twice") }
+                if let signal { signals.append(signal) }
+                names.append("")
+                continue
+            }
             let name = try reader.string(entry, "the ref of a task") ?? ""
             if names.contains(name) { reader.report(entry, "given twice") }
             names.append(name)
@@ -297,7 +349,7 @@ struct WorkflowParser {
                 report(
                     pointer,
                     "may have no idempotency_key and no ordering_key: a workflow is accepted as a whole, and its graph "
-                        + "is its order")
+                        + "is its order" + (spec.unique == nil ? "" : ". Nor can it be unique"))
                 return nil
             }
             return spec
@@ -315,6 +367,10 @@ struct WorkflowParser {
         let plain = TaskSpec(
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout)
+        guard !spec.isWait else {
+            report(pointer + "/task_type", "must be one that a handler runs: nobody would know whom to complete")
+            return nil
+        }
         guard spec == plain else {
             report(
                 pointer,
@@ -324,105 +380,5 @@ struct WorkflowParser {
         return FollowUp(
             type: spec.type, payload: spec.payload, queue: spec.queue, priority: spec.priority, retry: spec.retry,
             timeout: spec.timeout)
-    }
-
-    // MARK: The graph
-
-    private mutating func draft() -> WorkflowDraft {
-        if hasList, hasChain { report("/chain", "\"tasks\" is given too: give one of them") }
-        if tasks.isEmpty, errors.isEmpty { report(hasChain ? "/chain" : "/tasks", "must have at least one task") }
-        if var last = gathered {
-            let needed = Set(tasks.flatMap(\.needs))
-            let leaves = tasks.map(\.ref).filter { !needed.contains($0) }
-            if leaves.count > Limits.dependencies {
-                report("/gather", "gathers \(leaves.count) tasks, may gather \(Limits.dependencies)")
-            } else if last.needs.isEmpty {
-                last.needs = leaves
-            }
-            if last.gather == nil { last.gather = .all }
-            tasks.append(last)
-            if tasks.count > Limits.workflowTasks {
-                report(
-                    "/gather", "is one task too many: a workflow may have \(Limits.workflowTasks), this one included")
-            }
-        }
-        var places: [String: Int] = [:]
-        if let known { tasks.removeAll { known[$0.ref] != nil } }
-        for (place, task) in tasks.enumerated() where !task.ref.isEmpty {
-            if places[task.ref] != nil { report(task.pointer + "/ref", "two tasks are called \(quoted(task.ref))") }
-            places[task.ref] = places[task.ref] ?? place
-        }
-        var steps: [WorkflowDraft.Step] = []
-        for task in tasks { steps.append(step(task, places)) }
-        if errors.isEmpty, let cycle = cycle(in: steps) {
-            let path = cycle.map { steps[$0].ref }.joined(separator: " -> ")
-            report(tasks[cycle[0]].pointer + "/depends_on", "a cycle: \(path)")
-        }
-        return WorkflowDraft(name: name, plan: plan, steps: steps, callbackURL: callbackURL)
-    }
-
-    private mutating func step(_ task: Raw, _ places: [String: Int]) -> WorkflowDraft.Step {
-        var spec = task.spec ?? TaskSpec(type: "")
-        var parents: [Int] = []
-        for (position, name) in task.needs.enumerated() where !name.isEmpty {
-            if let place = places[name] {
-                parents.append(place)
-            } else if let id = known?[name] ?? TaskID(name) {
-                // Two names may be one task: its ref and its id, or the id in capitals.
-                if spec.dependencies.parents.contains(id) {
-                    report("\(task.pointer)/depends_on/\(position)", "given twice")
-                }
-                spec.dependencies.parents.append(id)
-            } else {
-                report(
-                    "\(task.pointer)/depends_on/\(position)",
-                    "no task of this workflow is called \(quoted(name))"
-                        + (nearestName(to: name, among: places.keys.sorted()).map { ", did you mean \"\($0)\"?" } ?? "")
-                )
-            }
-        }
-        if !task.needs.isEmpty {
-            // What a step waits for has failed: unless its client wants otherwise it is not run, which is no failure of its
-            // own.
-            spec.dependencies.onFailure = task.policy ?? .cancel
-            if case .some(let count)? = task.gather {
-                if count > task.needs.count {
-                    report(
-                        task.pointer + "/gather",
-                        "wants \(count) of the \(task.needs.count) tasks that it depends on")
-                }
-                spec.dependencies.needed = UInt16(count)
-                spec.dependencies.onFailure = task.policy ?? .fail
-            }
-        } else if task.gather != nil || task.policy != nil {
-            report(
-                task.pointer + (task.gather != nil ? "/gather" : "/on_dependency_failure"),
-                "\"depends_on\" names no task")
-        }
-        return WorkflowDraft.Step(ref: task.ref, spec: spec, parents: parents, compensation: task.compensation)
-    }
-
-    /// The places of a cycle, its first one last as well; nil: there is none.
-    private func cycle(in steps: [WorkflowDraft.Step]) -> [Int]? {
-        var waiting = steps.map { Set($0.parents).count }
-        var children: [[Int]] = Array(repeating: [], count: steps.count)
-        for (place, step) in steps.enumerated() { for parent in Set(step.parents) { children[parent].append(place) } }
-        var ready = waiting.indices.filter { waiting[$0] == 0 }
-        while let place = ready.popLast() {
-            for child in children[place] {
-                waiting[child] -= 1
-                if waiting[child] == 0 { ready.append(child) }
-            }
-        }
-        // A step that still waits has a parent that does: going back ends in a cycle.
-        guard var place = waiting.firstIndex(where: { $0 > 0 }) else { return nil }
-        var path: [Int] = []
-        while !path.contains(place) {
-            path.append(place)
-            guard let parent = steps[place].parents.first(where: { waiting[$0] > 0 }) else { return nil }
-            place = parent
-        }
-        let cycle = path[(path.firstIndex(of: place) ?? 0)...] + [place]
-        return cycle.reversed()
     }
 }

@@ -25,6 +25,7 @@ extension Route {
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
                     .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .resultExpired, .tooManyTaskTypes,
+                    .olderMember,
                 ]),
             handler: { try await $0.submitWorkflow($1) }),
         Route(
@@ -58,10 +59,10 @@ extension Route {
                 summary:
                     "Adds tasks to a workflow that is not over: all of them, or none. Refs that it has are not added again.",
                 parameters: [.workflow, .traceParent, .declared], body: "MoreTasks",
-                answers: [.init(status: 202, description: "All its tasks, by ref.", schema: "ExtendedWorkflow")],
+                answers: [.init(status: 202, description: "These tasks, and all outside of groups, by ref.", schema: "ExtendedWorkflow")],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound,
-                    .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes,
+                    .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes, .olderMember,
                 ]),
             handler: { try await $0.extendWorkflow($1) }),
         Route(
@@ -146,8 +147,9 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         let gone = Problem(.alreadyFinished, "workflow \(id) has ended: it takes no more tasks", id: id)
-        let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.workflow(id).refs }
-        var draft = try WorkflowParser.parse(request.body, now: clock(), settings: service.settings, known: known)
+        var parser = try WorkflowParser(request.body, now: clock(), settings: service.settings, isExtension: true)
+        let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.steps(parser.refs, of: id) }
+        var draft = try parser.finish(request.body, known: known)
         TraceParent(of: request.headers)?.mark(&draft)
         caller?.mark(&draft)
         try await declareTypes(of: request)
@@ -164,6 +166,12 @@ extension API {
                 .wrongState, "workflow \(id) is about to end, or has ended: it takes no more tasks", id: id)
         case .taken:
             throw Problem(.wrongState, "another task was given one of these refs just now: try again", id: id)
+        case .tooLarge: throw Problem.invalid("/tasks", "\(WorkflowDraft.groupRule); nothing was added")
+        }
+        if parser.isLast, let gate = known[TaskSpec.gateRef] {
+            _ = try await ask(aboutWorkflow: id, gone: gone) {
+                try await service.answer(gate, with: .value(Array("null".utf8)))
+            }
         }
         return json(ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reserving: 128 * (all.count + 1))
     }
@@ -235,7 +243,7 @@ extension API {
         return json(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
     }
 
-    private func ask<Value>(
+    func ask<Value>(
         aboutWorkflow id: TaskID, gone: Problem, _ question: () async throws -> Value
     ) async throws -> Value {
         let unknown = Problem(.notFound, "there is no workflow \(id)", id: id)

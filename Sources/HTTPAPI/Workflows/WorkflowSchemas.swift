@@ -11,7 +11,8 @@ extension Schemas {
     ]
 
     private static let refs: JSONValue = [
-        "type": ["array", "null"], "items": string, "maxItems": .integer(Int64(Limits.dependencies)),
+        "type": ["array", "null"], "items": ["anyOf": [string, signalParent]],
+        "maxItems": .integer(Int64(Limits.dependencies)),
     ]
     private static let policy: JSONValue = [
         "anyOf": [
@@ -26,7 +27,12 @@ extension Schemas {
         in: .workflow,
         with: [
             "ref": described(string, "How it is called in this workflow; of a chain by default its number."),
-            "depends_on": described(refs, "Refs of tasks of this workflow, or ids of tasks that exist."),
+            "depends_on": described(refs, "Refs of tasks of this workflow, ids of tasks that exist, and signals."),
+            "group": text("It is one of many like it. Only groups take more than 1,000 steps.", upTo: Limits.nameBytes),
+            "after_group": text("It waits for all steps of this group.", upTo: Limits.nameBytes),
+            "wait_at_most": seconds(
+                "With after_group: so long after it was accepted it begins with what is there.",
+                upTo: Limits.horizonSeconds),
             "gather": policy,
             "compensate": described(
                 nullable(followUp),
@@ -53,12 +59,15 @@ extension Schemas {
                         in: .workflow,
                         with: [
                             "ref": string, "depends_on": refs, "gather": policy, "policy": policy,
-                            "compensate": nullable(followUp),
+                            "compensate": nullable(followUp), "group": nullable(string),
+                            "after_group": nullable(string), "wait_at_most": nullable(number),
                         ])),
                 "A last task, which gets the results of those that nothing else waits for."),
             "on_task_failure": described(
-                nullable(words(["stop", "continue"])),
-                "stop (the default): what has not begun is cancelled; continue: what does not depend on it goes on."),
+                nullable(words(["stop", "continue", "pause"])),
+                "stop (the default): what has not begun is cancelled; continue: what does not depend on it goes on; "
+                    + "pause: the same, and then nothing is undone until somebody retries or cancels it."),
+            "more": described(nullable(boolean), "More parts follow, until one says that it is the last."),
             "on_success": described(nullable(followUp), "Enqueued when all has completed."),
             "on_failure": described(nullable(followUp), "Enqueued when it has failed, after the compensations."),
             "always": described(nullable(followUp), "Enqueued at the end, in any case."),
@@ -71,12 +80,11 @@ extension Schemas {
     ]
 
     static let moreTasks: JSONValue = [
-        "type": "object", "additionalProperties": false, "required": ["tasks"],
+        "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
             "tasks": [
-                "type": "array", "minItems": 1, "maxItems": .integer(Int64(Limits.workflowTasks)),
-                "items": reference("WorkflowTask"),
-            ]
+                "type": "array", "maxItems": .integer(Int64(Limits.workflowTasks)), "items": reference("WorkflowTask"),
+            ], "last": described(nullable(boolean), "It is the last part of a workflow that said \"more\"."),
         ],
     ]
 
@@ -92,7 +100,7 @@ extension Schemas {
     ])
 
     private static let workflowStatus = words([
-        "running", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
+        "running", "paused", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
     ])
     private static let workflowRole = words(["step", "compensation", "callback"])
     private static let workflowSteps = object([
@@ -126,7 +134,7 @@ extension Schemas {
 
     static let workflowState = object([
         "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
-        "on_task_failure": words(["stop", "continue"]), "cancel_requested": boolean,
+        "on_task_failure": words(["stop", "continue", "pause"]), "cancel_requested": boolean,
         "failed_by": described(nullable(string), "The task by which it fails."), "created_at": time,
         "finished_at": nullable(time), "error": nullable(failure),
         "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
@@ -136,14 +144,18 @@ extension Schemas {
                 "ref": string, "id": uuid, "role": workflowRole, "task_type": string,
                 "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
                 "started_at": nullable(time), "finished_at": nullable(time), "error": nullable(failure),
-            ])), "edges": array(object(["from": string, "to": string])),
-    ])
+                "group": string, "after_group": string,
+            ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
+        "groups": described(
+            array(object(["name": string, "steps": workflowSteps])),
+            "Of each only \(Limits.toldOfGroup) steps are in tasks, those that have failed first."),
+    ], optional: ["groups"])
 
     static let workflowList = object([
         "workflows": array(
             object([
                 "id": uuid, "name": nullable(string),
-                "status": words(["running", "failing", "completed", "failed", "cancelled"]),
+                "status": words(["running", "paused", "failing", "completed", "failed", "cancelled"]),
                 "node": nullable(string), "created_at": time, "finished_at": nullable(time),
                 "steps": described(nullable(workflowSteps), "null: its owner does not tell."), "held_by": workflowHold,
             ])), "next_cursor": nullable(uuid),

@@ -29,7 +29,7 @@ enum CallTable {
         // Tasks and their owners.
         Row(.lookup), Row(.list), Row(.groups), Row(.inspect), Row(.cancel), Row(.recall), Row(.wish), Row(.sweep),
         Row(.forward), Row(.keyed), Row(.extend), Row(.workflow), Row(.parents), Row(.parentsEnded),
-        Row(.errors), Row(.retried), Row(.standings),
+        Row(.errors), Row(.retried), Row(.standings), Row(.groupedSteps), Row(.pagedParents),
         // Owners, and those who run their tasks.
         Row(.grant), Row(.holds), Row(.claim), Row(.steal), Row(.began), Row(.report), Row(.settled), Row(.noted),
         Row(.serves),

@@ -3,8 +3,31 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
-// What nodes ask each other for a list of workflows.
+/// Which steps of a workflow's groups have these refs.
+struct GroupedStepsRequest: Hashable, Sendable {
+    var workflow: TaskID
+    var refs: [String]
+}
+
+struct ParentPageRequest: Hashable, Sendable {
+    var task: TaskID
+    var cursor: TaskID?
+}
+
+// What nodes ask each other about workflows. Nil: the node does not own it, or must not tell of it yet.
 extension Call {
+    static var groupedSteps: Call<GroupedStepsRequest, [TaskID?]?> {
+        .init(.groupedSteps, from: .members, .groupedStepsRequest, .groupedSteps, by: \.queue) { queue, asked, _ in
+            queue.mayVouch ? queue.owner.groupedSteps(asked.refs, of: asked.workflow) : nil
+        }
+    }
+
+    static var pagedParents: Call<ParentPageRequest, ParentPage?> {
+        .init(.pagedParents, from: .members, .parentPageRequest, .parentPage, by: \.queue) { queue, asked, _ in
+            queue.mayVouch ? queue.owner.pagedParents(of: asked.task, after: asked.cursor) : nil
+        }
+    }
+
     /// Workflows that the node does not own, or must not tell of yet, are left out.
     static var standings: Call<[TaskID], [WorkflowStanding]> {
         .init(.standings, from: .members, .workflowIDs, .standings, laterBy: \.queue) { queue, ids, _, reply in
@@ -14,6 +37,40 @@ extension Call {
 }
 
 extension Codec {
+    static var groupedStepsRequest: Codec<GroupedStepsRequest> {
+        Codec<GroupedStepsRequest> { writer, value in
+            writer.taskID(value.workflow)
+            writer.array(value.refs) { $0.string($1) }
+        } _: { reader in
+            GroupedStepsRequest(
+                workflow: try reader.taskID(),
+                refs: try (0..<reader.count(upTo: Bound.refs.count, "refs")).map { _ in
+                    try reader.string(upTo: Limits.nameBytes, "ref")
+                })
+        }
+    }
+
+    static var groupedSteps: Codec<[TaskID?]?> {
+        Codec<[TaskID?]?> { writer, value in
+            writer.optional(value) { $0.array($1) { $0.optional($1) { $0.taskID($1) } } }
+        } _: { reader in
+            guard try reader.bool() else { return nil }
+            return try (0..<reader.count(upTo: Bound.refs.count, "steps")).map { _ in
+                try reader.bool() ? reader.taskID() : nil
+            }
+        }
+    }
+
+    static var parentPageRequest: Codec<ParentPageRequest> {
+        Codec<ParentPageRequest> { writer, value in
+            writer.taskID(value.task)
+            writer.optional(value.cursor) { $0.taskID($1) }
+        } _: { reader in
+            ParentPageRequest(task: try reader.taskID(), cursor: try reader.bool() ? reader.taskID() : nil)
+        }
+    }
+
+    static var parentPage: Codec<ParentPage?> { .init({ $0.parentPage($1) }, { try $0.parentPage() }) }
     static var workflowIDs: Codec<[TaskID]> { .array(of: .taskID, upTo: Limits.standings, "workflows") }
     static var standings: Codec<[WorkflowStanding]> { .array(of: .standing, upTo: Limits.standings, "workflows") }
 
@@ -54,4 +111,9 @@ extension ByteReader {
 extension Limits {
     /// Workflows of one question.
     static let standings = 100
+}
+
+extension Bound {
+    /// Refs of one question.
+    static let refs = Bound(count: Limits.workflowTasks, bytes: 1 << 20)
 }

@@ -3,6 +3,7 @@ import ApusSchedules
 import ApusService
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// What apps declare: a part of the cluster's settings, so that it survives whoever took it.
 extension NodeService {

@@ -9,6 +9,7 @@ import ApusWire
 /// to the owner.
 extension NodeService {
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome {
+        if case .mend = wish, await useNewWords() != nil { throw .unavailable("not all members are known to read it") }
         let owner = try await find(id, wait: .zero).get().owner ?? node.name
         switch await node.call(.wish, TaskChangeRequest(task: id, wish: wish), at: owner, within: .seconds(5)) {
         case .success(let reply):
@@ -22,7 +23,8 @@ extension NodeService {
                 throw .unavailable("\(owner) cannot tell yet: ask for the task, and try again if nothing has changed")
             // It was there a moment ago.
             case .unknown: throw .unavailable("it is changing owners: try again")
-            case .running, .ended, .notEnded, .completed, .noLetter, .wouldExpire, .full, .inWorkflow:
+            case .running, .ended, .notEnded, .completed, .noLetter, .wouldExpire, .full, .inWorkflow, .needsNoAnswer,
+                .early, .beyondMending, .noSuchFailure:
                 return .refused(reply.decision, snapshot)
             }
         case .failure(let error) where error.mayHaveArrived:
@@ -136,14 +138,14 @@ extension NodeService {
                     "its last attempt failed (\(task.failure?.type ?? "unknown")): it rests until the next, at run_at",
                 until: due)
         case .dependencies:
-            let open = inspection.record.openParents
+            let record = inspection.record
             return Explanation(
-                reason: .dependencies,
-                detail: "it waits for the end of \(open.count) of the "
-                    + "\(inspection.record.parents.count) tasks that it depends on", waitsFor: open)
+                reason: .dependencies, detail: "it waits for \(record.hold)", until: record.isSuspended ? due : nil,
+                waitsFor: record.openParents)
         case .order(let count):
             let what =
-                inspection.record.spec.firing.map { "of the schedule \($0.schedule)" } ?? "with the same ordering key"
+                inspection.record.spec.firing.map { "of the schedule \($0.schedule)" }
+                ?? "with the same \(task.spec.unique == nil ? "ordering" : "unique") key"
             return Explanation(
                 reason: .order, detail: "\(count == 1 ? "1 task" : "\(count) tasks") \(what) must end first",
                 ahead: count)

@@ -170,5 +170,7 @@ extension Limits {
 
 extension TaskSpec {
     /// As its owner will tell it, unless others with its ordering key come first.
-    var statusAtFirst: TaskStatus { !dependencies.isEmpty ? .blocked : delay > 0 ? .scheduled : .pending }
+    var statusAtFirst: TaskStatus {
+        !dependencies.isEmpty || isHeldAtFirst && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
+    }
 }

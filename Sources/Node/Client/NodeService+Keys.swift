@@ -160,7 +160,7 @@ extension NodeService {
         switch refusal {
         case .keyConflict, .keyPending, .unconfirmed: return outcome
         case .full, .keysFull, .queueFull, .diskFull, .unavailable, .unknownTaskType, .unknownParents,
-            .callbackUnsigned, .late:
+            .callbackUnsigned, .late, .olderMember:
             guard item.spec.idempotency == nil, let id = item.sent?.ids.first else { return .refused(.keyPending) }
             return .refused(.unconfirmed(id))
         }
@@ -256,12 +256,13 @@ extension NodeService {
         case .unknown(let id): return .refused(.unconfirmed(id))
         case .queueFull: return .refused(queueFull(spec.queue))
         case .late: return .refused(.late)
-        case .accepted(let id), .repeated(let id):
-            return .accepted(
-                AcceptedTask(
-                    id: id, status: decision == .accepted(id) ? spec.statusAtFirst : .pending, owner: home,
-                    durability: copies <= 1 ? .local : holders.count >= copies ? .replicated : .degraded,
-                    holders: holders, createdAt: id.createdAt, isRepeated: decision != .accepted(id)))
+        case .accepted(let id), .repeated(let id), .takenIn(let id):
+            var task = AcceptedTask(
+                id: id, status: decision == .repeated(id) ? .pending : spec.statusAtFirst, owner: home,
+                durability: copies <= 1 ? .local : holders.count >= copies ? .replicated : .degraded,
+                holders: holders, createdAt: id.createdAt, isRepeated: decision == .repeated(id))
+            task.isTakenIn = decision == .takenIn(id)
+            return .accepted(task)
         }
     }
 }

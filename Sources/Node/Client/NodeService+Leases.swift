@@ -91,6 +91,9 @@ extension NodeService {
             case .completed(let result): outcome = .completed(.inline(result))
             case .failed(let failure): outcome = .failed(failure)
             case .released: outcome = .released
+            case .waits(let suspension):
+                guard let prepared = await self.outcome(of: suspension) else { continue }
+                outcome = prepared
             }
             let report = AttemptReport(attempt: entry.lease.attempt, outcome: outcome)
             reports.append((place, WorkerReport(holder: entry.lease.holder, report: report)))

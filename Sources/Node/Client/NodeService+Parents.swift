@@ -80,18 +80,64 @@ extension NodeService {
         }
     }
 
-    /// Tasks that wait for others are accepted only if those exist.
+    /// Tasks that wait for others are accepted only if those exist. Their signals become tasks first.
     /// - Returns: the refusals of those that are not, by position.
-    func refusedForParents(_ specs: [TaskSpec]) async -> [Int: SubmissionRefusal] {
+    func findParents(of specs: inout [TaskSpec]) async -> [Int: SubmissionRefusal] {
+        var refusals = await refusedForParents(specs)
+        let waiting = specs.indices.filter { refusals[$0] == nil && !specs[$0].signals.isEmpty }
+        guard !waiting.isEmpty else { return refusals }
+        let wanted = waiting.flatMap { place in
+            // The time of a task that waits for a client has not begun.
+            let time = specs[place].isWait ? nil : specs[place].expiry
+            return specs[place].signals.map { TaskSpec.signal($0.name, awaitedFor: time) }
+        }
+        var found = await signalTasks(wanted)[...]
+        for place in waiting {
+            let own = found.prefix(specs[place].signals.count)
+            found.removeFirst(own.count)
+            var ids: [TaskID] = []
+            for outcome in own {
+                switch outcome {
+                case .accepted(let task): ids.append(task.id)
+                case .refused(let refusal): refusals[place] = refusal
+                }
+            }
+            if refusals[place] == nil { specs[place].resolveSignals(ids) }
+        }
+        return refusals
+    }
+
+    /// The same of the steps of a workflow.
+    /// - Returns: the first one that is refused.
+    func findParents(of draft: inout WorkflowDraft) async -> (step: Int, refusal: SubmissionRefusal)? {
+        var specs = draft.steps.map(\.spec)
+        let refusals = await findParents(of: &specs)
+        for (step, spec) in specs.enumerated() { draft.steps[step].spec = spec }
+        return refusals.min { $0.key < $1.key }.map { ($0.key, $0.value) }
+    }
+
+    /// Asking again does no harm, so no outcome leaves a doubt about who waits for them.
+    func signalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
+        await submitKeyed(signals).map { outcome in
+            guard case .refused(.unconfirmed) = outcome else { return outcome }
+            return .refused(.unavailable("the node that decides about a signal does not answer: try again"))
+        }
+    }
+
+    private func refusedForParents(_ specs: [TaskSpec]) async -> [Int: SubmissionRefusal] {
+        func named(_ spec: TaskSpec) -> [(offset: Int, element: TaskID)] {
+            let signals = spec.signals.map(\.position)
+            return spec.dependencies.parents.enumerated().filter { !signals.contains($0.offset) }
+        }
         var seen: Set<TaskID> = []
-        let parents = specs.flatMap(\.dependencies.parents).filter { seen.insert($0).inserted }
+        let parents = specs.flatMap { named($0) }.map { $0.element }.filter { seen.insert($0).inserted }
         guard !parents.isEmpty else { return [:] }
         let looks = Dictionary(
             await look(after: parents).map { ($0.parent, $0.look) }, uniquingKeysWith: { first, _ in first })
         var refusals: [Int: SubmissionRefusal] = [:]
         for (position, spec) in specs.enumerated() {
             var unknown: [Int] = []
-            for (index, parent) in spec.dependencies.parents.enumerated() {
+            for (index, parent) in named(spec) {
                 switch looks[parent] {
                 case .unknown, nil: unknown.append(index)
                 case .unavailable(let reason):

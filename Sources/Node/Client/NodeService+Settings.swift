@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusService
 import ApusViews
+import ApusWire
 
 /// Settings that hold for the whole cluster.
 ///
@@ -41,6 +42,30 @@ extension NodeService {
         return nil
     }
 
+    /// Until the first use nothing is written that 1f272f2 cannot read, so the way back is open.
+    func useNewWords() async -> SubmissionRefusal? {
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.wordsUnraised) { return nil }
+        #endif
+        var isRaised: Bool { (node.settings?.vocabulary ?? 0) >= Limits.vocabularyOfWaits }
+        guard !isRaised else { return nil }
+        guard let view = node.view else {
+            return .unavailable(await unreadiness() ?? "\(node.name) is a member of no cluster yet")
+        }
+        switch await hindrance(to: Limits.vocabularyOfWaits, in: view) {
+        case nil: break
+        case .tooOld(let name): return .olderMember(name)
+        case .silent(let name):
+            return isRaised ? nil : .unavailable("\(name) does not answer, and has to be asked for its version")
+        }
+        // A member can read the entries before it has the view: only nodes that join later have to be kept out.
+        let outcome = await node.told { [node] done in node.views.change(.vocabulary(Limits.vocabularyOfWaits), done) }
+        if case .done = outcome { return nil }
+        // Many requests may be the first at once, and a node waits for few changes.
+        if !isRaised { await sleep(Limits.changeInterval) }
+        return isRaised ? nil : .unavailable("the members have not agreed yet that all of them can read it: try again")
+    }
+
     /// Waits until nobody goes by an earlier view.
     private func isInForce(_ view: View) async -> Bool {
         let began = node.now
@@ -64,11 +89,5 @@ extension NodeService {
 }
 
 extension Limits {
-    /// Which settings and questions a node can read beyond those of its first versions: all up to this number.
-    static let vocabulary = vocabularyOfPast
-    static let vocabularyOfApps: UInt64 = 1
-    static let vocabularyOfTokens: UInt64 = 2
-    /// The questions about the past, errors and the steps of workflows.
-    static let vocabularyOfPast: UInt64 = 3
     fileprivate static let vocabularyPatience = Duration.seconds(2)
 }

@@ -44,7 +44,7 @@ extension NodeService {
             tasks += grant.assignments.map { assignment in
                 LeasedTask(
                     lease: WorkerLease(attempt: assignment.attempt, holder: grant.holder), spec: assignment.spec,
-                    parents: assignment.parents, checkpoint: assignment.checkpoint)
+                    parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited)
             }
         }
     }

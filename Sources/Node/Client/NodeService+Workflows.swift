@@ -16,9 +16,9 @@ extension NodeService {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
         if workflow.hasCallbacks, !signsCallbacks { return .refused(.callbackUnsigned, step: nil) }
-        if let (step, refusal) = await refusedForParents(workflow.steps.map(\.spec)).min(by: { $0.key < $1.key }) {
-            return .refused(refusal, step: step)
-        }
+        if workflow.needsNewWords, let refusal = await useNewWords() { return .refused(refusal, step: nil) }
+        var workflow = workflow
+        if let (step, refusal) = await findParents(of: &workflow) { return .refused(refusal, step: step) }
         if workflow.idempotency != nil { return await submitKeyed(workflow) }
         let reason: SubmissionRefusal
         switch await actors.queue.submit(workflow) {
@@ -48,9 +48,9 @@ extension NodeService {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
         if more.hasCallbacks, !signsCallbacks { return .refused(.callbackUnsigned, step: nil) }
-        if let (step, refusal) = await refusedForParents(more.steps.map(\.spec)).min(by: { $0.key < $1.key }) {
-            return .refused(refusal, step: step)
-        }
+        if more.needsNewWords, let refusal = await useNewWords() { return .refused(refusal, step: nil) }
+        var more = more
+        if let (step, refusal) = await findParents(of: &more) { return .refused(refusal, step: step) }
         let owner: NodeName
         switch await find(id, wait: .zero) {
         case .found(let snapshot): owner = snapshot.owner ?? node.name
@@ -69,6 +69,7 @@ extension NodeService {
         case .success(.unknown): throw .unavailable("it is changing owners: try again")
         case .success(.over): return .over
         case .success(.taken): return .taken
+        case .success(.tooLarge): return .tooLarge
         case .success(.full):
             return .refused(.full(retryAfter: await actors.queue.retryAfter(more.steps.map(\.spec))), step: nil)
         case .failure(let error) where error.mayHaveArrived:
@@ -89,6 +90,38 @@ extension NodeService {
             // The document is that of a task.
             throw .unknown
         }
+    }
+
+    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(Untold) -> [String: TaskID] {
+        var found: [String: TaskID] = [:]
+        for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).parts(within: .refs, cost: \.utf8.count) {
+            let (ids, _, _) = try await ownersWord(on: workflow) { _, owner in
+                let question = GroupedStepsRequest(workflow: workflow, refs: Array(part))
+                let answer = await node.call(.groupedSteps, question, at: owner, within: .seconds(2))
+                return node.value(of: answer, at: .question, "the owner of a workflow is asked again") ?? nil
+            }
+            for (ref, id) in zip(part, ids) { found[ref] = id }
+        }
+        return found
+    }
+
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage {
+        let snapshot = try await find(task, wait: .zero).get()
+        guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow else {
+            let own = zip(snapshot.spec.dependencies.parents, snapshot.parents)
+            return ParentPage(parents: own.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
+        }
+        let (page, _, _) = try await ownersWord(on: root) { workflow, owner -> ParentPage?? in
+            guard !workflow.status.isFinal else { return .some(nil) }
+            guard await node.canAsk(owner) else { return nil }
+            let question = ParentPageRequest(task: task, cursor: cursor)
+            let answer = await node.call(.pagedParents, question, at: owner, within: .seconds(2))
+            let told: ParentPage?? = node.value(of: answer, at: .question, "the owner of a workflow is asked again")
+            guard case .some(.some(let page)) = told else { return nil }
+            return .some(page)
+        }
+        guard let page else { throw .expired }
+        return page
     }
 
     private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
@@ -115,7 +148,7 @@ extension NodeService {
         // Somebody else may add to it at the same time, or it may get another owner, who does not know all that the one before
         // has told: then what is there is looked at once more.
         for _ in 0..<4 {
-            let known = try await refs(of: workflow)
+            let known = try await refs(tasks, of: workflow)
             let missing = tasks.filter { isMissing($0, known) }
             #if PLANTED_BUGS
             if PlantedBug.isActive(.addedUnsettled), missing.isEmpty { return tasks.compactMap { known[$0.ref] } }
@@ -132,7 +165,7 @@ extension NodeService {
             case .accepted(let ids):
                 let added = Dictionary(zip(missing.map(\.ref), ids), uniquingKeysWith: { first, _ in first })
                 if missing.count < tasks.count {
-                    let settled = try await refs(of: workflow)
+                    let settled = try await refs(tasks, of: workflow)
                     guard tasks.allSatisfy({ settled[$0.ref] == added[$0.ref] ?? known[$0.ref] }) else { continue }
                 }
                 return tasks.compactMap { added[$0.ref] ?? known[$0.ref] }
@@ -150,6 +183,8 @@ extension NodeService {
                     message: "no node has a handler for \(types.joined(separator: ", "))"
                         + (nearest.map { ", did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
             case .over: throw Self.over(workflow)
+            case .tooLarge:
+                throw HandlerError(type: "added_tasks_refused", message: WorkflowDraft.groupRule, isRetryable: false)
             }
         }
         throw Self.unavailable("others add tasks to workflow \(workflow) all the time")
@@ -170,6 +205,8 @@ extension NodeService {
             type: task.taskType, payload: task.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL)
         own.fairnessKey = spec.fairnessKey
+        own.group = task.group
+        own.join = task.afterGroup.map { TaskSpec.Join(group: $0, onFailure: .fail) }
         let parents = task.dependsOn.map { all[$0].ref }
         own.dependencies.parents = parents.compactMap { known[$0] }
         return WorkflowDraft.Step(
@@ -177,8 +214,8 @@ extension NodeService {
             parents: parents.compactMap { ref in missing.firstIndex { $0.ref == ref } })
     }
 
-    private func refs(of id: TaskID) async throws(HandlerError) -> [String: TaskID] {
-        do { return try await workflow(id).refs } catch { throw Self.failure(error, id) }
+    private func refs(_ tasks: [ChildTask], of id: TaskID) async throws(HandlerError) -> [String: TaskID] {
+        do { return try await steps(tasks.map(\.ref), of: id) } catch { throw Self.failure(error, id) }
     }
 
     private static func failure(_ untold: Untold, _ id: TaskID) -> HandlerError {

@@ -20,11 +20,17 @@ final class NodeService: ClusterService {
 
     func take(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.allSatisfy(isPlain) { return specs.isEmpty ? [] : await accept(specs) }
+        if specs.contains(where: \.needsNewWords), let refusal = await useNewWords() {
+            let others = await take(specs.filter { !$0.needsNewWords })
+            let refused = specs.filter(\.needsNewWords).map { _ in SubmissionOutcome.refused(refusal) }
+            return merged(refused, others, isFirst: specs.map(\.needsNewWords))
+        }
+        var specs = specs
         let wanted = Set(specs.map(\.type))
         let known = await taskTypes(for: wanted)
         let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
         let nearest = Dictionary(uniqueKeysWithValues: unknown)
-        let parents = await refusedForParents(specs)
+        let parents = await findParents(of: &specs)
         let refusals = specs.enumerated().map { position, spec -> SubmissionRefusal? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             // Nobody is told of anything without a signature.
@@ -38,7 +44,8 @@ final class NodeService: ClusterService {
 
     /// Whether nothing has to be looked up before it is accepted, as for most tasks.
     private func isPlain(_ spec: TaskSpec) -> Bool {
-        spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.type.hasPrefix(TaskSpec.reservedTypes)
+        spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasNovelties
+            && !spec.type.hasPrefix(TaskSpec.reservedTypes)
             && (actors.slots.serves(spec.type) || node.taskTypesOfWorkers.contains(spec.type))
     }
 

@@ -21,5 +21,7 @@ extension TaskSnapshot {
             failure: record.failure, isCancelRequested: record.isCancelRequested,
             duplicatesDiscarded: record.duplicatesDiscarded, parents: record.parents, progress: record.progress,
             checkpoint: record.checkpoint)
+        awaited = record.awaited
+        groups = record.groups
     }
 }

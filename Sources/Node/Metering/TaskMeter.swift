@@ -107,8 +107,10 @@ struct TaskMeter: Sendable {
                     if let record = task(id) { started(record, token, at: now) }
                 case .completed(let id, let token, _, _, let end):
                     guard let record = task(id) else { continue }
-                    attemptEnded(record, token, .completed, at: end)
+                    if !record.spec.isWait { attemptEnded(record, token, .completed, at: end) }
                     ended(record, .completed)
+                case .suspended(let id, let token, _, _, let end):
+                    if let record = task(id) { attemptEnded(record, token, .completed, at: end) }
                 case .rescheduled(let id, let token, let failure, _, let end):
                     if let record = task(id) { attemptEnded(record, token, AttemptEnd(failure), at: end) }
                 case .failed(let id, let token, let failure, let executor, let end):
@@ -130,7 +132,7 @@ struct TaskMeter: Sendable {
                     else { continue }
                     ended(record, record.status)
                 case .saved, .cancelRequested, .duplicateDiscarded, .forgotten, .changed, .bound, .retried,
-                    .workflowFailing, .workflowEnded, .resultMoved:
+                    .workflowFailing, .workflowEnded, .resultMoved, .amended, .released:
                     break
                 }
             }

@@ -2,6 +2,7 @@ import ApusPast
 import ApusPeers
 import ApusPrimitives
 import ApusViews
+import ApusWire
 
 /// Copies of the history. After each minute, and each view, a node asks others what they have, and fetches what it lacks.
 ///

@@ -29,21 +29,25 @@ struct WorkflowLook {
 
     init(_ root: TaskRecord, tasks: some Sequence<TaskRecord>) {
         id = root.id
+        for group in root.groups { steps.add(group) }
         for task in tasks {
             let isStep = task.spec.workflow?.isStep == true
-            if isStep { steps.count(task.status) }
+            if isStep, task.spec.group == nil { steps.count(task.status) }
             guard root.status != .completed, root.status != .cancelled else { continue }
             if task.id == root.failedBy { failed = task } else { consider(task, isStep: isStep) }
         }
         // Only what comes after the steps is left to wait for.
-        if !root.status.isFinal, steps.running + steps.waiting == 0 { failed = nil }
+        let isPaused = root.spec.plan?.pausesOnFailure == true && !root.isCancelRequested
+        if !root.status.isFinal, !isPaused, steps.running + steps.waiting == 0 { failed = nil }
     }
 
     private mutating func consider(_ task: TaskRecord, isStep: Bool) {
         switch task.status {
         case .completed, .cancelled: break
         case .failed, .expired: if isStep, failed == nil { failed = task }
-        case .blocked: if blocked == nil { blocked = task }
+        case .blocked:
+            // One that waits for somebody outside says more than those that wait for it.
+            if blocked == nil || task.waitsOutside && blocked?.waitsOutside == false { blocked = task }
         case .pending:
             if ready.count < Limits.workflowLanes, !ready.contains(where: { Lane($0) == Lane(task) }) {
                 ready.append(task)
@@ -81,7 +85,10 @@ struct WorkflowLook {
         }
         if let running { holds.append(WorkflowHold(.running, running, when(running))) }
         if let delayed { holds.append(WorkflowHold(.delayed, delayed, when(delayed))) }
-        if let blocked { holds.append(WorkflowHold(.others, blocked, "waits for other tasks")) }
+        if let blocked {
+            let text = blocked.waitsOutside ? blocked.hold : "other tasks"
+            holds.append(WorkflowHold(.others, blocked, "waits for \(text)"))
+        }
         return WorkflowStanding(id: id, steps: steps, holds: holds.worstFirst)
     }
 
@@ -104,6 +111,10 @@ struct WorkflowLook {
         if seconds < 7200 { return "\(seconds / 60) min" }
         return seconds < 172_800 ? "\(seconds / 3600) h" : "\(seconds / 86_400) d"
     }
+}
+
+extension TaskRecord {
+    fileprivate var waitsOutside: Bool { isSuspended || spec.isWait && openParents.isEmpty }
 }
 
 extension WorkflowHold {

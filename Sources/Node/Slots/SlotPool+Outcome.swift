@@ -34,6 +34,14 @@ extension SlotPool {
                     message:
                         "no node has room for the result of \(result.count) bytes: `apus status` says what takes it",
                     isRetryable: true))
+        } catch let waits as AttemptWaits {
+            // It keeps its slot until the cluster can be asked, or its time is up.
+            let service = NodeService(node)
+            while !Task.isCancelled {
+                if let outcome = await service.outcome(of: waits.suspension) { return outcome }
+                await service.sleep(Limits.changeInterval)
+            }
+            return .stopped
         } catch let error as HandlerError {
             return .failed(
                 TaskFailure(

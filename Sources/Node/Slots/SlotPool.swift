@@ -236,13 +236,16 @@ actor SlotPool {
             // out slots.
             return node.scheduler.execute { [self] in onLoop { $0.giveBack(attempt) } }
         }
-        let input = TaskAttempt(
+        var prepared = TaskAttempt(
             id: assignment.id, spec: assignment.spec, token: assignment.token,
             deadline: Timestamp(milliseconds: node.timestamp.milliseconds + Int64(assignment.spec.timeout)),
             workDirectory: node.configuration.workDirectory, node: node.name, parents: parents(of: assignment),
             workflow: NodeService(node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
             voice: voice(of: attempt),
             fetch: { [node] id in await NodeService(node).result(of: id) })
+        prepared.awaited = assignment.awaited
+        prepared.cluster = HandlerAccess(node: node)
+        let input = prepared
         let scheduler = node.scheduler
         let gate = node.fence.gate
         let pass = gate.pass

@@ -18,7 +18,7 @@ extension NodeService {
     /// What any node has answered holds at all of them: so the others are asked before a type is refused, which they may have heard of
     /// a moment ago.
     func taskTypes(for wanted: Set<String>) async -> [String] {
-        let known = taskTypes
+        let known = taskTypes + TaskSpec.submittableTypes.filter(wanted.contains)
         guard !wanted.isSubset(of: known), node.typeSearch.begin(at: node.now) else { return known }
         let others = await node.callOthers(.status, (), within: Limits.statusPatience).answers.values
         let news = others.reduce(into: Set<String>()) { news, status in

@@ -30,11 +30,12 @@ extension NodeService {
         return (verdicts, tasks)
     }
 
-    /// Nil also if a result is large: it is stored first, which takes a while.
+    /// Nil also if a result is large, or an attempt waits: others are asked first, which takes a while.
     private func onlyOwner(of outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], in view: View) -> NodeName? {
         for case (_, .completed(let result)) in outcomes where result.count > node.configuration.inlineResultBytes {
             return nil
         }
+        for case (_, .waits) in outcomes { return nil }
         guard let ledger = outcomes.first?.lease.attempt.ledger,
             outcomes.allSatisfy({ $0.lease.attempt.ledger == ledger })
         else { return nil }

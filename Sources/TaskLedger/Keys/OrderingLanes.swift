@@ -36,6 +36,8 @@ struct OrderingLanes: Sendable {
 
     func isFirst(_ id: TaskID, of key: String) -> Bool { lane(of: key)?.first?.id == id }
 
+    func last(of key: String) -> TaskID? { lane(of: key)?.last?.id }
+
     /// How many tasks come before this one.
     func count(before id: TaskID, of key: String) -> Int { lane(of: key)?.firstIndex { $0.id == id } ?? 0 }
 

@@ -69,25 +69,32 @@ public enum LedgerEvent: Hashable, Sendable {
     case acceptedTogether([Acceptance])
     /// A step of a workflow has failed for good: what has not begun is not begun any more.
     case workflowFailing(TaskID, by: TaskID, at: Timestamp)
-    /// All that belongs to the workflow has ended.
-    case workflowEnded(TaskID, TaskStatus, TaskFailure?, at: Timestamp)
+    /// All that belongs to the workflow has ended. One that has failed tells how many steps it has: see `Mending`.
+    case workflowEnded(TaskID, TaskStatus, TaskFailure?, at: Timestamp, steps: UInt32 = 0)
     /// Other nodes keep the detached result of that attempt from now on.
     case resultMoved(TaskID, Token, to: [StoreHolder])
     /// Somebody is to be told that the task has ended: there is a task for that from now on. See `Callbacks`.
     indirect case calledBack(TaskID, Acceptance)
+    /// A task that no executor has gets another payload or time.
+    indirect case amended(TaskID, Amendment)
+    /// The attempt has ended by waiting, until `due` at the latest. See `Suspending`.
+    indirect case suspended(TaskID, Token, Suspension, due: Instant, at: Timestamp)
+    /// The owner holds a task back no longer: its time to wait is over, its group has ended, or a workflow is mended.
+    case released(TaskID, at: Timestamp)
 
     /// The task that it is about; nil: none.
     public var task: TaskID? {
         switch self {
         case .accepted(let acceptance): acceptance.id
         case .acceptedTogether(let acceptances): acceptances.first?.id ?? TaskID(high: 0, low: 0)
-        case .workflowFailing(let id, _, _), .workflowEnded(let id, _, _, _): id
+        case .workflowFailing(let id, _, _), .workflowEnded(let id, _, _, _, _): id
         case .leased(let id, _), .started(let id, _, _), .saved(let id, _, _), .completed(let id, _, _, _, _),
             .failed(let id, _, _, _, _),
             .rescheduled(let id, _, _, _, _), .interrupted(let id, _, _, _), .cancelRequested(let id, _),
             .cancelled(let id, _), .expired(let id, _), .duplicateDiscarded(let id), .forgotten(let id),
             .changed(let id, _, _, _), .retried(let id, _, _, _), .dependencyEnded(let id, _, _, _),
-            .resultMoved(let id, _, _), .calledBack(let id, _):
+            .resultMoved(let id, _, _), .calledBack(let id, _), .amended(let id, _), .suspended(let id, _, _, _, _),
+            .released(let id, _):
             id
         case .bound: nil
         }
@@ -107,14 +114,16 @@ public enum LedgerEvent: Hashable, Sendable {
         case .accepted(let acceptance): 160 + acceptance.spec.cost
         case .calledBack(_, let acceptance): 176 + acceptance.spec.cost
         case .acceptedTogether(let acceptances): acceptances.reduce(0) { $0 + 160 + $1.spec.cost }
-        case .workflowEnded(_, _, let failure, _): 64 + (failure?.message.utf8.count ?? 0)
+        case .workflowEnded(_, _, let failure, _, _): 64 + (failure?.message.utf8.count ?? 0)
         case .saved(_, _, let checkpoint): 64 + checkpoint.count
         case .completed(_, _, let result, _, _): 64 + result.cost
         case .resultMoved(_, _, let holders): 64 + 64 * holders.count
         case .failed(_, _, let failure, _, _), .rescheduled(_, _, let failure, _, _): 64 + failure.message.utf8.count
         case .dependencyEnded(_, _, let outcome, _): 64 + outcome.cost
+        case .amended(_, let change): change.cost
+        case .suspended(_, _, let suspension, _, _): suspension.cost
         case .leased, .started, .interrupted, .cancelRequested, .cancelled, .expired, .duplicateDiscarded, .forgotten,
-            .changed, .retried, .workflowFailing:
+            .changed, .retried, .workflowFailing, .released:
             64
         case .bound(let bindings): bindings.reduce(64) { $0 + $1.cost }
         }

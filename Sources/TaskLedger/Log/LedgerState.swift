@@ -118,6 +118,9 @@ public struct LedgerState: Sendable {
             change(id, by: event)
             // Of a copy that is being made, the task that has ended may not be here yet.
             if !has(acceptance.id) { accept(acceptance) }
+        case .amended(let id, let amendment):
+            change(id, by: event)
+            if let binding = amendment.binding { keys.bind(binding, at: nil) }
         case .forgotten(let id):
             guard let record = tasks.remove(id, if: { $0.status.isFinal }) else { return }
             uncount(record)
@@ -138,6 +141,7 @@ public struct LedgerState: Sendable {
             #endif
         }
         add(record)
+        if let binding = acceptance.periodBinding { keys.bind(binding, at: nil) }
         #if PLANTED_BUGS
         if PlantedBug.isActive(.keyNotBound) { return }
         #endif
@@ -180,6 +184,8 @@ public struct LedgerState: Sendable {
 
     /// The open tasks with an ordering key, in their order.
     func lane(of key: String) -> [TaskID] { lanes.tasks(of: key) }
+
+    func lastTask(of key: String) -> TaskID? { lanes.last(of: key) }
 
     /// Whether no task with an ordering key of this shard is here that is open, or may be run again.
     func isFreeOfOrders(in shard: KeyShard) -> Bool { orders[shard] == nil }

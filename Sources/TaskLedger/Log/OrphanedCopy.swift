@@ -160,17 +160,45 @@ public struct OrphanedCopy: Sendable {
     ///
     /// A step that may start only once would start again before its success arrives, so that comes with the workflow. Where it would
     /// make the part too large for a request, its end is told without the result. What has failed beyond that comes by itself, too.
+    ///
+    /// Steps of groups follow in parts of their own. Until the last one a gate keeps the workflow from deciding without them.
     private func story(of root: TaskRecord, in copy: LedgerCopy, _ now: Timestamp) -> [Item] {
         guard root.spec.isWorkflow, !root.status.isFinal else { return [] }
         let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
-        var parts: [[LedgerEvent]] = [[.acceptedTogether(([root] + steps).map { Acceptance($0) })]]
+        let gate = Self.gate(of: root)
+        let (named, grouped) = (
+            steps.filter { $0.spec.group == nil && $0.id != gate.id }, steps.filter { $0.spec.group != nil }
+        )
+        var parts = Self.parts(
+            accepting: ([root] + named).map { Acceptance($0) } + (grouped.isEmpty ? [] : [gate]), named, in: copy, now)
+        for some in grouped.parts(within: .groupedStory, cost: \.spec.cost) {
+            parts += Self.parts(accepting: some.map { Acceptance($0) }, Array(some), in: copy, now)
+        }
+        if !grouped.isEmpty, let nobody = NodeName("rescue") {
+            parts.append([.completed(gate.id, .inLostLedger, result: .inline(Array("null".utf8)), by: nobody, at: now)])
+        }
+        return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
+    }
+
+    /// Every copy makes the same one.
+    private static func gate(of root: TaskRecord) -> Acceptance {
+        var spec = TaskSpec(type: TaskSpec.waitType)
+        spec.workflow = WorkflowPart(workflow: root.id, ref: TaskSpec.gateRef + " rescued", role: .step)
+        let id = TaskID(after: root.id, run: 0, endedAt: root.id.createdAt)
+        return Acceptance(id: id, spec: spec, enqueuedAt: root.enqueuedAt, due: nil, expires: nil)
+    }
+
+    private static func parts(
+        accepting tasks: [Acceptance], _ steps: [TaskRecord], in copy: LedgerCopy, _ now: Timestamp
+    ) -> [[LedgerEvent]] {
+        var parts: [[LedgerEvent]] = [[.acceptedTogether(tasks)]]
         var room = Bound.story.room
         _ = room.take(parts[0][0].cost)
         for step in steps {
             let outcome = Self.outcome(of: step, in: copy, now)
             guard let end = outcome.first else { continue }
             let isOnce = step.spec.delivery == .atMostOnce
-            if end.isEndWithoutSuccess || !step.status.isFinal || isOnce,
+            if end.isEndWithoutSuccess || !step.status.isFinal || isOnce || step.spec.group != nil,
                 room.take(outcome.reduce(0) { $0 + $1.cost }, count: outcome.count)
             {
                 parts[0] += outcome
@@ -180,7 +208,7 @@ public struct OrphanedCopy: Sendable {
                 parts.append(outcome)
             }
         }
-        return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
+        return parts
     }
 
     /// As that of a first run, which it is to those who adopt it.
@@ -227,4 +255,6 @@ extension Token {
 extension Bound {
     /// Events of a workflow that are adopted together: they are one message. A thousand steps may need one more each.
     fileprivate static let story = Bound(count: 1024, bytes: Limits.frameBytes * 3 / 4)
+    /// Steps of groups that come together: each may need three events more.
+    fileprivate static let groupedStory = Bound(count: 250, bytes: Limits.frameBytes / 4)
 }

@@ -23,7 +23,7 @@ extension TaskOwner {
     mutating func removeAlarm(at time: Instant, for id: TaskID, in index: Int) {
         guard !leases.needsAlarm(at: time, for: id) else { return }
         if let record = ledgers[index].primary.state[id], !record.status.isFinal,
-            record.expires == time || record.due == time
+            record.expires == time || record.due == time || record.patienceEnd == time
         {
             return
         }
@@ -79,6 +79,8 @@ extension TaskOwner {
             if let due = ledgers[index].primary.state[record.id] { queue(due, in: index) }
         } else if hasRested, record.status == .pending {
             queue(record, in: index)
+        } else if record.status == .blocked {
+            look(atBlocked: record, in: index, at: now, timestamp: timestamp)
         }
     }
 }

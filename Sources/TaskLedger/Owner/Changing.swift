@@ -10,6 +10,10 @@ public enum TaskChange: Hashable, Sendable {
     case retry
     /// Of a dead letter: to be forgotten.
     case purge
+    /// Of a task that waits for a client. See `Answering`.
+    case answer(TaskAnswer, Token)
+    /// A new run with other payloads: of a workflow by the refs of its steps, of a task under the empty ref. See `Mending`.
+    case mend([NewPayload])
 }
 
 /// What came of a wish.
@@ -34,6 +38,14 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case unsettled
     /// It is a workflow, or belongs to one that is not over.
     case inWorkflow
+    /// A handler completes it, and no client.
+    case needsNoAnswer
+    /// The tasks that it depends on have not ended.
+    case early
+    /// Not all steps of the workflow are kept any more, or it was mended as often as may be.
+    case beyondMending
+    /// A payload is for a step that the workflow does not have, or that has not failed.
+    case noSuchFailure
 }
 
 /// Carrying out what clients want of tasks that do not run.
@@ -60,6 +72,8 @@ extension TaskOwner {
         case .change(let priority, let delay): change(record, priority, delay, in: index, at: now, timestamp)
         case .retry: retry(record, in: index, at: now, timestamp)
         case .purge: forgetLetter(record, in: index)
+        case .answer(let answer, let token): take(answer, under: token, for: record, in: index, at: now, timestamp)
+        case .mend(let payloads): mend(record, with: payloads, in: index, at: now, timestamp)
         }
         return .done
     }
@@ -68,11 +82,18 @@ extension TaskOwner {
         of wish: TaskChange, for record: TaskRecord, in index: Int, at now: Instant
     ) -> TaskChangeDecision? {
         guard isTellable(record), !record.owesCallback else { return .unsettled }
+        switch wish {
+        case .answer(_, let token): return refusal(ofAnswerUnder: token, for: record, in: index)
+        case .mend(let payloads) where record.spec.isWorkflow: return refusal(toMend: record, payloads, in: index)
+        case .mend: return refusal(of: .retry, for: record, in: index, at: now)
+        case .change, .retry, .purge: break
+        }
         let isChange = if case .change = wish { true } else { false }
         if record.spec.isWorkflow || !isChange && isHeldByWorkflow(record, in: index) { return .inWorkflow }
         switch (wish, record.status) {
         case (.change(_, let delay), .pending), (.change(_, let delay), .scheduled), (.change(_, let delay), .blocked):
             if leases.revoked[record.id] != nil { return .unsettled }
+            if record.isSuspended, delay == nil { return nil }
             let due = delay.map { now + .milliseconds(Int64($0)) } ?? record.due
             if let due, let expires = record.expires, due >= expires { return .wouldExpire }
             return nil
@@ -83,7 +104,7 @@ extension TaskOwner {
         case (.retry, .completed): return .completed
         case (.purge, .failed): return nil
         case (.purge, .completed), (.purge, .cancelled), (.purge, .expired): return .noLetter
-        case (.retry, _), (.purge, _): return .notEnded
+        case (.retry, _), (.purge, _), (.answer, _), (.mend, _): return .notEnded
         }
     }
 
@@ -91,7 +112,7 @@ extension TaskOwner {
         _ record: TaskRecord, _ priority: Priority?, _ delay: UInt64?, in index: Int, at now: Instant,
         _ timestamp: Timestamp
     ) {
-        let due = delay.map { $0 == 0 ? nil : now + .milliseconds(Int64($0)) } ?? record.due
+        let due = delay.map { $0 == 0 && !record.isSuspended ? nil : now + .milliseconds(Int64($0)) } ?? record.due
         self.record(
             .changed(record.id, priority ?? record.spec.priority, due: due, at: timestamp), in: index)
         guard let changed = ledgers[index].primary.state[record.id], changed.status == record.status else { return }
@@ -102,18 +123,21 @@ extension TaskOwner {
             queue(changed, in: index)
         case .scheduled:
             if let due { setAlarm(at: due, for: record.id, in: index) }
-        case .blocked, .processing, .completed, .failed, .cancelled, .expired:
+        case .blocked:
+            if let end = changed.patienceEnd { setAlarm(at: end, for: record.id, in: index) }
+        case .processing, .completed, .failed, .cancelled, .expired:
             break
         }
     }
 
     mutating func retry(_ record: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) {
-        if record.status == .failed {
+        let wasApart = record.spec.workflow.map { leaveApart(record.id, of: $0.workflow, in: index) } ?? false
+        if record.isLetter {
             letterGoes(record, in: index)
-        } else if let position = ledgers[index].archived.firstIndex(of: record.id) {
+        } else if !wasApart, !ledgers[index].unwritten.remove(record.id),
+            let position = ledgers[index].archived.firstIndex(of: record.id)
+        {
             ledgers[index].archived.remove(at: position)
-        } else {
-            ledgers[index].unwritten.remove(record.id)
         }
         self.record(
             .retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp), in: index)

@@ -116,6 +116,7 @@ extension TaskRecord {
     /// Parents whose end is not known yet, in the order in which they were named; none if it does not wait.
     public var openParents: [TaskID] {
         guard status == .blocked else { return [] }
+        guard !isSuspended else { return awaited.filter(\.isOpen).map(\.id) }
         return zip(spec.dependencies.parents, parents).filter { $1 == nil }.map(\.0)
     }
 
@@ -147,6 +148,7 @@ extension TaskRecord {
 
     /// Another task has ended that this one waits for.
     mutating func learn(_ outcome: ParentOutcome, of parent: TaskID, at: Timestamp) {
+        guard !isSuspended else { return learn(awaited: outcome, of: parent, at: at) }
         guard status == .blocked, let index = spec.dependencies.parents.firstIndex(of: parent), parents[index] == nil
         else { return }
         var outcome = outcome
@@ -155,7 +157,7 @@ extension TaskRecord {
         parents[index] = outcome
         switch verdict {
         case .waits: break
-        case .isReleased where isBehind: break
+        case .isReleased where isBehind || isHeldBack: break
         case .isReleased:
             status = due == nil ? .pending : .scheduled
             history.append(TaskHistory.Step(kind: .released, at: at, run: run, due: due))

@@ -10,6 +10,8 @@ public struct Retention: Sendable, Hashable {
     public var unwrittenOutcomes = Limits.unwrittenOutcomes
     /// About how many bytes all of them may take.
     public var outcomeBytes = Limits.outcomeBytes
+    /// Tasks of workflows that have failed, which stay so that these can be mended.
+    public var mendableTasks = Limits.mendableTasks
     public var deadLetters = Limits.deadLetters
     public var deadLetterBytes = Limits.deadLetterBytes
     public var deadLetterMilliseconds = Limits.deadLetterMilliseconds
@@ -22,7 +24,7 @@ public struct Retention: Sendable, Hashable {
 /// | an outcome | is | and goes |
 /// | --- | --- | --- |
 /// | that the registry lacks | `unwritten` | for the bounds, after all others: a registry that is away for long costs results, and no room for tasks |
-/// | that a workflow still needs | `apart` | not before the workflow is stored |
+/// | that a workflow still needs | `apart` | not before the workflow is stored, nor while it can be mended |
 /// | that nobody needs | in the line: `archived`, of dead letters `archivedLetters` | when it is the oldest, and there are too many |
 ///
 /// So what has to stay never stands in front of what may go. Those that have their results in files are in a second line as well
@@ -73,7 +75,12 @@ extension TaskOwner {
         else { return }
         if record.spec.isWorkflow {
             ledgers[index].storedWorkflows.insert(id)
-            letGoOfSteps(of: id, in: index)
+            if record.stepCount == 0 {
+                letGoOfSteps(of: id, in: index)
+            } else if ledgers[index].unwritten.remove(id) {
+                ledgers[index].mendable.add(record)
+                return forget(in: index)
+            }
         }
         let isNews =
             record.isLetter
@@ -84,8 +91,10 @@ extension TaskOwner {
         #else
         let staysApart = true
         #endif
-        if staysApart, let workflow = record.spec.workflow?.workflow, isHeldByWorkflow(record, in: index) {
-            ledgers[index].apart[workflow, default: []].append(id)
+        if staysApart, let workflow = record.spec.workflow?.workflow,
+            isHeldByWorkflow(record, in: index) || mayBeMended(workflow, in: index)
+        {
+            ledgers[index].apart[workflow, default: SortedChunks()].include(id)
         } else {
             mayGo(record, in: index)
         }
@@ -93,7 +102,7 @@ extension TaskOwner {
     }
 
     /// Nobody needs the record any more.
-    private mutating func mayGo(_ record: TaskRecord, in index: Int) {
+    mutating func mayGo(_ record: TaskRecord, in index: Int) {
         guard !record.isLetter else { return ledgers[index].archivedLetters.insert(DeadLetter(record)) }
         ledgers[index].archived.append(record.id)
         if record.result?.detached != nil { ledgers[index].archivedFiles.insert(record.id) }
@@ -101,12 +110,36 @@ extension TaskOwner {
 
     /// The workflow needs the records of its tasks no more: those that waited for that may be forgotten in their turn.
     mutating func letGoOfSteps(of root: TaskID, in index: Int) {
-        for id in ledgers[index].apart.removeValue(forKey: root) ?? [] {
-            if let record = ledgers[index].primary.state[id], record.status.isFinal { mayGo(record, in: index) }
+        guard let steps = ledgers[index].apart.removeValue(forKey: root) else { return }
+        ledgers[index].leaving.append(steps)
+        letLeave(in: index)
+    }
+
+    /// All tasks of a workflow without groups, or as many others.
+    private mutating func letLeave(in index: Int) {
+        var rest = 2 * Limits.workflowTasks + WorkflowPlan.Occasion.allCases.count
+        while rest > 0, let last = ledgers[index].leaving.indices.last {
+            rest -= 1
+            let id = ledgers[index].leaving[last].popFirst()
+            if ledgers[index].leaving[last].isEmpty { ledgers[index].leaving.removeLast() }
+            if let record = id.flatMap({ ledgers[index].primary.state[$0] }), record.status.isFinal {
+                mayGo(record, in: index)
+            }
         }
     }
 
+    /// A task of a workflow is run again.
+    ///
+    /// - Returns: whether it was kept out of the line.
+    mutating func leaveApart(_ id: TaskID, of root: TaskID, in index: Int) -> Bool {
+        guard id != root else { return ledgers[index].mendable.remove(id) }
+        if ledgers[index].apart[root]?.remove(id) == true { return true }
+        for place in ledgers[index].leaving.indices where ledgers[index].leaving[place].remove(id) { return true }
+        return false
+    }
+
     mutating func forget(in index: Int) {
+        if !ledgers[index].leaving.isEmpty { letLeave(in: index) }
         let isHome = ledgers[index].isHome
         let kept = settings.retention
         let limit =
@@ -123,13 +156,22 @@ extension TaskOwner {
             if !letGo(of: oldest, in: index) { held.append(oldest) }
         }
         ledgers[index].archived.prepend(contentsOf: held)
+        let mendable = ledgers[index].mendable.tasks
+        while rest > 0, let oldest = ledgers[index].mendable.oldest,
+            ledgers[index].mendable.tasks > kept.mendableTasks || limit == 0
+                || ledgers[index].archived.isEmpty && ledgers[index].primary.state.outcomeCost > bytes
+        {
+            rest -= 1
+            giveUpMending(oldest, in: index)
+        }
+        let hasMoreToLetGo = mendable > 0 || !ledgers[index].leaving.isEmpty
         // A moment later if the first one still owes its callback.
         while rest > 0, let oldest = ledgers[index].archivedFiles.first, lacksFileRoom, letGo(of: oldest, in: index) {
             rest -= 1
         }
         while rest > 0,
             ledgers[index].unwritten.count > kept.unwrittenOutcomes
-                || ledgers[index].primary.state.outcomeCost > kept.outcomeBytes,
+                || ledgers[index].primary.state.outcomeCost > kept.outcomeBytes && !hasMoreToLetGo,
             let place = ledgers[index].unwritten.place(after: ledgers[index].lastUnwrittenKept)
         {
             rest -= 1
@@ -184,11 +226,13 @@ extension TaskOwner {
     public mutating func rewriteOutcomes() {
         for index in ledgers.indices {
             let apart = ledgers[index].apart.sorted { $0.key < $1.key }.flatMap(\.value)
+                + ledgers[index].leaving.joined() + ledgers[index].mendable.takeAll()
             let all = ledgers[index].archived + ledgers[index].archivedLetters.map(\.id) + apart
             ledgers[index].archived = []
             ledgers[index].archivedFiles = SortedChunks()
             ledgers[index].archivedLetters = SortedChunks()
             ledgers[index].apart = [:]
+            ledgers[index].leaving = []
             for id in all {
                 guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
                 if record.isLetter {
@@ -204,6 +248,7 @@ extension TaskOwner {
     /// An outcome that no registry has is kept for as long as its task said, within the ledger's bounds; so is one of a ledger
     /// whose founder is gone, which is deleted when it has none left. Looks at some of them: to be called now and then.
     public mutating func dropExpiredOutcomes(wallClock: Timestamp) {
+        giveUpOldMendable(wallClock: wallClock)
         for index in ledgers.indices where !settings.hasRegistry || !ledgers[index].isHome {
             for _ in 0..<min(ledgers[index].archived.count, settings.tasksPerStep, Limits.sweptOutcomes) {
                 let position = ledgers[index].sweptOutcomes % ledgers[index].archived.count

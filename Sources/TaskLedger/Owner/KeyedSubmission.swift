@@ -14,11 +14,13 @@ public enum KeyedDecision: Hashable, Sendable {
     case queueFull(TaskID)
     /// Not accepted: the time in which it was to start is over.
     case late(TaskID)
+    /// This task, which has the same unique key, has taken it in.
+    case takenIn(TaskID)
 
     public var task: TaskID {
         switch self {
         case .accepted(let id), .repeated(let id), .conflict(let id), .unknown(let id), .queueFull(let id),
-            .late(let id):
+            .late(let id), .takenIn(let id):
             id
         }
     }
@@ -104,6 +106,7 @@ extension TaskOwner {
         _ spec: TaskSpec, _ id: TaskID, isAgain: Bool, in index: Int, at now: Instant
     ) -> KeyedDecision {
         if let decision = known(spec, id, in: index, at: now) { return decision }
+        if spec.expiry != 0, let task = takeIn(spec, id, in: index, at: now) { return .takenIn(task) }
         // Of a new id that says nothing: the node that made it may have a slow clock.
         if isAgain, spec.idempotency == nil, ledgers[index].primary.state.mayHaveForgotten(id) { return .unknown(id) }
         guard spec.expiry != 0 else { return .late(id) }
@@ -179,6 +182,7 @@ extension TaskOwner {
         if PlantedBug.isActive(.boundKeyAdopted) { return true }
         #endif
         guard let shard = acceptance.spec.homeShard else { return true }
+        guard isBequest || acceptance.spec.unique == nil else { return false }
         guard ledgers[index].shards.contains(shard), ledgers[index].handover?.isFrozen(shard) != true else {
             return false
         }
@@ -195,9 +199,11 @@ extension TaskOwner {
 extension Acceptance {
     /// Of a task that is submitted now.
     init(id: TaskID, spec: TaskSpec, at now: Instant) {
+        // The time in which a client may answer begins when the tasks before it have ended.
+        let expiry = spec.expiry.flatMap { spec.isWait && !spec.dependencies.isEmpty ? nil : $0 }
         self.init(
             id: id, spec: spec, enqueuedAt: now,
             due: spec.delay == 0 ? nil : now + .milliseconds(Int64(spec.delay)),
-            expires: spec.expiry.map { now + .milliseconds(Int64($0)) })
+            expires: expiry.map { now + .milliseconds(Int64($0)) })
     }
 }

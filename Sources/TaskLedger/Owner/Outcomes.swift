@@ -8,6 +8,8 @@ public enum AttemptOutcome: Hashable, Sendable {
     case stopped
     /// It was never begun, and will not be: the executor drains, or was fenced.
     case released
+    /// Another one is to go on later. See `Suspending`.
+    indirect case waits(Suspension)
 }
 
 /// What an executor tells the owner: again and again, until it is settled.
@@ -25,6 +27,7 @@ public struct AttemptReport: Hashable, Sendable {
         switch outcome {
         case .completed(let result): 128 + result.cost
         case .failed(let failure): 128 + failure.message.utf8.count
+        case .waits(let suspension): 128 + suspension.cost
         case .stopped, .released: 128
         }
     }
@@ -38,6 +41,7 @@ public struct AttemptReport: Hashable, Sendable {
 /// | failed | it is the current attempt | `rescheduled`, or `failed` when retries cannot help or are used up |
 /// | stopped | it is the current attempt | `cancelled` if that was wanted, else ready again, or `failed` if `at_most_once` |
 /// | released | it is the current attempt | `cancelled` if that was wanted, else ready again; nobody blamed |
+/// | waits | it is the current attempt | `cancelled` if that was wanted, else `suspended` |
 ///
 /// The executor may forget an outcome when the entry that it led to is committed, or when it does not count and never
 /// will: the task has its outcome (a second one is counted), or a later attempt is known. A task that this owner does not
@@ -71,7 +75,7 @@ extension TaskOwner {
         if let start = record.startedAt, record.lease?.token == attempt.token {
             meters.durations.measured(.milliseconds(timestamp.milliseconds - start.milliseconds), of: record.spec.type)
             switch report.outcome {
-            case .completed, .failed: meters.noteRun(record, from: start, at: now, timestamp)
+            case .completed, .failed, .waits: meters.noteRun(record, from: start, at: now, timestamp)
             case .stopped, .released: break
             }
         }
@@ -126,6 +130,9 @@ extension TaskOwner {
             break
         case .failed(let failure):
             fail(record, lease, failure, by: executor.name, in: index, at: now, timestamp: timestamp)
+        case .waits(let suspension):
+            suspend(record, lease, suspension, by: executor.name, in: index, at: now, timestamp: timestamp)
+            gates.noteEnd(of: type, hasFailed: false, at: now, ready: &ready)
         case .released where !record.isCancelRequested:
             self.record(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), in: index)
         case .stopped, .released:
@@ -155,7 +162,7 @@ extension TaskOwner {
     /// did nothing. A duplicate comes again until it is settled, and counts once.
     private mutating func isDuplicate(_ report: AttemptReport, of final: Token?, in index: Int) -> Bool {
         switch report.outcome {
-        case .stopped, .released: return false
+        case .stopped, .released, .waits: return false
         case .completed, .failed:
             guard final != report.attempt.token else { return false }
             if ledgers[index].discarded.count >= Limits.forgottenTasks { ledgers[index].discarded.removeAll() }

@@ -45,7 +45,7 @@ extension TaskOwner {
                 continue
             }
             if let record = task(parent) {
-                if isTellable(record), let outcome = record.outcome {
+                if isTellable(record), !isBeingMended(record), let outcome = record.outcome {
                     guard dependencyEnded(parent, outcome, timestamp: timestamp, room: &room) else { break }
                     continue
                 }
@@ -83,7 +83,10 @@ extension TaskOwner {
             guard !ledgers[index].primary.isCongested, room.take(outcome.cost) else { break }
             rest.removeFirst()
             record(.dependencyEnded(child, parent, outcome, at: timestamp), in: index)
-            guard let record = ledgers[index].primary.state[child], record.status.isFinal else { continue }
+            guard let record = ledgers[index].primary.state[child] else { continue }
+            if record.lacksExpiry { setAlarm(at: record.enqueuedAt, for: child, in: index) }
+            if record.awaitsGroup, let root = record.spec.workflow?.workflow { stirred.insert(root) }
+            guard record.status.isFinal else { continue }
             uncommittedEnds.insert(child)
             whenTellable(.ended(child), in: index)
         }

@@ -39,6 +39,7 @@ extension TaskOwner {
             let waits =
                 record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery || isUnwitnessed(record, in: index)
+                || record.seldom != nil || record.run > 1 && record.spec.workflow != nil
             #if PLANTED_BUGS
             if PlantedBug.isActive(.onceBeforeCommit), !isSolitary {
                 self.record(.leased(record.id, lease), in: index)
@@ -71,12 +72,14 @@ extension TaskOwner {
     }
 
     func assignment(_ record: TaskRecord, in index: Int) -> Assignment {
-        Assignment(
+        var assignment = Assignment(
             ledger: ledgers[index].primary.id, id: record.id,
             token: Token(run: record.run, term: ledgers[index].primary.term, attempt: record.attempts + 1),
             spec: record.spec, isSolitary: record.isSuspectedPoison, parents: record.parents,
             checkpoint: record.checkpoint,
             isSuspect: record.interruptions > 0 || record.failure?.type == TaskFailure.processEnded)
+        assignment.awaited = record.awaited
+        return assignment
     }
 
     /// Priority of what would start next here; nil if nothing is ready.

@@ -15,6 +15,8 @@ public struct Assignment: Hashable, Sendable {
     public var checkpoint: [UInt8]
     /// An attempt of it has ended together with its process. Where its handler can, it runs in a process of its own.
     public var isSuspect: Bool
+    /// What earlier attempts of its run have waited for.
+    public var awaited: [Awaited] = []
 
     public init(
         ledger: LedgerID, id: TaskID, token: Token, spec: TaskSpec, isSolitary: Bool, parents: [ParentOutcome?] = [],
@@ -103,9 +105,7 @@ public struct DurabilityMark: Hashable, Sendable {
 ///
 /// An owner cannot be copied. The compiler would else copy all of it for some reads, and count a reference to each part.
 ///
-/// Files: Submission, KeyedSubmission, Firing, Releasing, Workflows, Extending, Callbacks, Starting, Granting, Workers, Progress, Outcomes,
-/// Cancelling, Changing, Forgetting, DeadLetters, Alarms, Takeover, Adopting, Inheritance, ShardHandover, Resting, Upkeep, Room, Queries, QueueRules, TypeGates, QueueMeter, Credits, Explaining
-/// are extensions, one per concern.
+/// The files of this folder, and of those below it, are extensions: one for each concern.
 public struct TaskOwner: ~Copyable, Sendable {
     /// What happens once an entry is committed.
     enum Action: Sendable {
@@ -120,6 +120,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         case resultSettled(TaskID)
         /// All that was there when this node became the ledger's primary.
         case inherited
+        /// A workflow has more to do than one step takes.
+        case stir(TaskID)
     }
 
     /// A ledger that this node is primary of.
@@ -149,7 +151,11 @@ public struct TaskOwner: ~Copyable, Sendable {
         /// Those of them whose results are kept as files.
         var archivedFiles = SortedChunks<TaskID>()  // Bound: tasks of the ledger.
         /// Ended tasks that a workflow still needs, by workflow.
-        var apart: [TaskID: [TaskID]] = [:]  // Bound: tasks of the ledger.
+        var apart: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: tasks of the ledger.
+        /// Those that it needs no more, and that were too many for one step.
+        var leaving: [SortedChunks<TaskID>] = []
+        /// Workflows that have failed, and whose tasks stay apart so that they can be mended. See `Mending`.
+        var mendable = MendableWorkflows()
         /// Up to where these were looked at for those that were kept long enough.
         var sweptOutcomes = 0
         /// See `DeadLetters`.
@@ -281,6 +287,9 @@ public struct TaskOwner: ~Copyable, Sendable {
         ids = TaskIDGenerator(seed: generator.next())
     }
 
+    /// A random number, which the simulator repeats.
+    public mutating func draw() -> UInt64 { generator.next() }
+
     func index(of ledger: LedgerID) -> Int? { ledgers.firstIndex { $0.primary.id == ledger } }
 
     /// Which of this node's ledgers has the task.
@@ -303,7 +312,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
         reach(id, in: index)
         let before = ledgers[index].primary.state.tasks.look(id) {
-            (status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow)
+            (status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow, patienceEnd: $0.patienceEnd)
         }
         if case .forgotten = event, let root = before?.root { leaveWorkflow(id, root: root, in: index) }
         let wasDetached = ledgers[index].primary.state.detached.contains(id)
@@ -321,6 +330,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         if case .forgotten = event { return }
         guard let record = ledgers[index].primary.state[id] else { return }
         if let due = before?.due, due != record.due { removeAlarm(at: due, for: id, in: index) }
+        if let end = before?.patienceEnd, end != record.patienceEnd { removeAlarm(at: end, for: id, in: index) }
         let released = ledgers[index].primary.state.released
         settle(record, was: before?.status, in: index)
         if let released, let next = ledgers[index].primary.state[released], !isAhead(next, in: index) {
@@ -341,7 +351,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         if !gates.isEmpty, before == .processing || after == .processing {
             gates.noteRunning(record, in: ledgers[index].primary.id, ready: &ready)
         }
-        if record.spec.workflow != nil, after != .processing { enroll(record, in: index) }
+        if record.spec.workflow != nil, after != .processing || record.spec.group != nil { enroll(record, in: index) }
         if before == .pending { unqueue(record, in: index) }
         if before == .processing {
             if let alarm = leases.end(record.id) { removeAlarm(at: alarm, for: record.id, in: index) }
@@ -353,7 +363,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         case .scheduled:
             if let due = record.due { setAlarm(at: due, for: record.id, in: index) }
         case .blocked:
-            parents.add(blocked: record)
+            watch(blocked: record, in: index)
         case .processing:
             break
         case .completed, .failed, .cancelled, .expired:
@@ -429,6 +439,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                 case .shardsFrozen(let view): shardsFrozen(in: index, view)
                 case .resultSettled(let id): resultSettled(id)
                 case .inherited: ledgers[index].isInheritanceCommitted = true
+                case .stir(let root): stirred.insert(root)
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
                     uncommittedEnds.remove(id)

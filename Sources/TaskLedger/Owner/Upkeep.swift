@@ -51,7 +51,7 @@ extension TaskOwner {
         leases.doubtful.isEmpty && released.isEmpty && !isPassing && !limits.hasToTell && untold.isEmpty
             && ledgers.allSatisfy { owned in
                 (owned.isHome || owned.isRemembered) && owned.moves.isEmpty && owned.unwrittenCount == 0
-                    && owned.postponed.isEmpty
+                    && owned.postponed.isEmpty && owned.leaving.isEmpty
                     && owned.primary.state.openCount == 0
                     && owned.primary.isAtRest(isLinked: isLinked)
             }

@@ -9,6 +9,9 @@ struct Aside<Value: Omissible>: Hashable, Sendable {
     private var kept: [Value] = []
 
     /// Nil: it says nothing.
+    var value: Value? { kept.first }
+
+    /// Nil: it says nothing.
     func get<Field>(_ field: (Value) -> Field) -> Field? { kept.isEmpty ? nil : field(kept[0]) }
 
     func get<Field>(_ field: (Value) -> Field?) -> Field? { kept.isEmpty ? nil : field(kept[0]) }

@@ -142,6 +142,9 @@ struct SortedChunks<Element: Ordered>: Sendable {
         if key < chunks[chunk].bound { chunks[chunk].bound = key }
     }
 
+    /// Unless one with its key is there.
+    mutating func include(_ element: Element) { if place(of: element.key) == nil { insert(element) } }
+
     private mutating func begin(with element: Element, at index: Int) {
         var elements = Deque<Element>()
         // Small ones stay small; what follows others will probably be full as well.

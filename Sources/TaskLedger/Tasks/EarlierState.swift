@@ -53,13 +53,13 @@ extension TaskRecord {
             state.priority = before
             break
         }
-        if !spec.dependencies.isEmpty {
+        if !spec.dependencies.isEmpty || spec.isHeldAtFirst {
             state.blockedRuns = Set(history.steps.filter { $0.kind == .released }.map(\.run)).union([1])
             if status == .blocked { state.blockedRuns.insert(run) }
         }
         if history.cut > 0 {
             beginAfterTheCut(&state)
-        } else if !spec.dependencies.isEmpty {
+        } else if !spec.dependencies.isEmpty || spec.isHeldAtFirst {
             state.status = .blocked
         } else if spec.delay > 0 {
             state.status = .scheduled
@@ -173,6 +173,11 @@ extension EarlierState {
             isCancelRequested = true
         case .released:
             wait(until: step.due.map(wallClock))
+        case .suspended(let isBlocked):
+            endAttempt()
+            failure = nil
+            wait(until: step.due.map(wallClock))
+            if isBlocked { status = .blocked }
         }
     }
 

@@ -21,6 +21,8 @@ public struct TaskHistory: Hashable, Sendable {
             case cancelRequested
             /// The tasks that it waited for have ended.
             case released
+            /// The attempt has ended by waiting: for other tasks, or only for a time.
+            case suspended(isBlocked: Bool)
         }
 
         public var kind: Kind
@@ -53,7 +55,7 @@ public struct TaskHistory: Hashable, Sendable {
             switch kind {
             case .attemptFailed(let failure): failure
             case .ended(_, let failure): failure
-            case .interrupted, .retried, .changed, .cancelRequested, .released: nil
+            case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: nil
             }
         }
     }
@@ -75,7 +77,7 @@ public struct TaskHistory: Hashable, Sendable {
         switch step.kind {
         case .attemptFailed(let failure): step.kind = .attemptFailed(failure.shortened)
         case .ended(let status, let failure): step.kind = .ended(status, failure?.shortened)
-        case .interrupted, .retried, .changed, .cancelRequested, .released: break
+        case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: break
         }
         if steps.count >= Limits.historySteps {
             steps.removeFirst(steps.count - Limits.historySteps + 1)
@@ -116,6 +118,8 @@ public struct TaskTransition: Hashable, Sendable {
         case retried
         /// The tasks that it waited for have ended.
         case released
+        /// The attempt has ended by waiting.
+        case suspended
         case completed
         case failed
         case cancelled
@@ -162,7 +166,8 @@ extension TaskRecord {
         for step in history.steps { all += Self.transitions(of: step) }
         if status.isFinal {
             let end = TaskHistory.Step(
-                kind: .ended(status, failure), at: finishedAt ?? id.createdAt, run: run, token: finalToken,
+                kind: .ended(status, failure), at: finishedAt ?? id.createdAt, run: run,
+                token: spec.isWait ? nil : finalToken,
                 node: finalToken == nil ? nil : worker, leasedAt: leasedAt, startedAt: startedAt)
             all += Self.transitions(of: end)
         } else if let lease {
@@ -209,6 +214,7 @@ extension TaskRecord {
             last.priority = priority
         case .cancelRequested: last.kind = .cancelRequested
         case .released: last.kind = .released
+        case .suspended: last.kind = .suspended
         }
         all.append(last)
         return all

@@ -7,7 +7,7 @@ public import ApusPrimitives
 /// A final state is left only by a manual retry, which begins a new run.
 public struct TaskRecord: Hashable, Sendable {
     public let id: TaskID
-    public private(set) var spec: TaskSpec
+    public internal(set) var spec: TaskSpec
     public internal(set) var status: TaskStatus
     /// Orders it among the ready ones; kept over retries, interruptions and takeovers. A new run has its own, or old
     /// dead letters would pass all that is new.
@@ -29,7 +29,7 @@ public struct TaskRecord: Hashable, Sendable {
     public package(set) var ordinal: UInt64 = 0
     /// How the tasks ended that it depends on, in the order of `spec.dependencies.parents`; nil: not known yet.
     public package(set) var parents: [ParentOutcome?] = []
-    private var course = Aside<Course>()
+    var course = Aside<Course>()
 
     public init(_ acceptance: Acceptance) {
         id = acceptance.id
@@ -38,7 +38,7 @@ public struct TaskRecord: Hashable, Sendable {
         due = acceptance.due
         expires = acceptance.expires
         parents = Array(repeating: nil, count: spec.dependencies.parents.count)
-        status = !parents.isEmpty || spec.isWorkflow ? .blocked : acceptance.due == nil ? .pending : .scheduled
+        status = !parents.isEmpty || spec.isHeldAtFirst ? .blocked : acceptance.due == nil ? .pending : .scheduled
     }
 
     /// A record as a node has written it down: the other fields are set after this.
@@ -59,6 +59,11 @@ public struct TaskRecord: Hashable, Sendable {
         copy.result = nil
         copy.checkpoint = []
         copy.parents = parents.map { $0?.outline }
+        if !awaited.isEmpty {
+            copy.awaited = awaited.map {
+                Awaited(id: $0.id, signal: $0.signal, outcome: $0.outcome?.outline, isOpen: $0.isOpen)
+            }
+        }
         if let part = spec.workflow { copy.spec.workflow = part.outline }
         copy.history = TaskHistory()
         return copy
@@ -68,6 +73,7 @@ public struct TaskRecord: Hashable, Sendable {
     public var sketch: TaskRecord {
         var copy = summary
         copy.parents = parents.map { _ in nil }
+        copy.awaited = []
         copy.failure = failure?.shortened
         copy.progress?.note = nil
         if spec.workflow?.isStep == true { copy.spec.metadata = [] }
@@ -84,7 +90,7 @@ public struct TaskRecord: Hashable, Sendable {
     /// As it was, about, before its outcome, which may not be told yet.
     public var beforeItsEnd: TaskRecord {
         var copy = self
-        copy.status = spec.isWorkflow ? .blocked : .pending
+        copy.status = spec.isWorkflow || spec.isWait ? .blocked : .pending
         copy.finishedAt = nil
         copy.result = nil
         copy.failure = nil
@@ -113,14 +119,14 @@ public struct TaskRecord: Hashable, Sendable {
         guard lease == nil, let step = history.steps.last(where: { $0.token != nil }) else { return nil }
         switch step.kind {
         case .interrupted, .ended(.cancelled, _), .ended(.failed, _): return step.node
-        case .attemptFailed, .ended, .retried, .changed, .cancelRequested, .released: return nil
+        case .attemptFailed, .ended, .retried, .changed, .cancelRequested, .released, .suspended: return nil
         }
     }
 
     /// About how many bytes it takes.
     public var cost: Int {
         400 + spec.cost + (result?.cost ?? 0) + (failure?.message.utf8.count ?? 0) + history.cost + checkpoint.count
-            + parents.reduce(0) { $0 + ($1?.cost ?? 0) }
+            + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (seldom?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
     }
 
     /// Under which the registry keeps the outcome: a later run has a greater one.
@@ -138,18 +144,33 @@ public struct TaskRecord: Hashable, Sendable {
             case .retried(_, let run, let enqueuedAt, let at): begin(run, enqueuedAt, at)
             case .resultMoved(_, let token, let holders): moveResult(of: token, to: holders)
             case .calledBack: isCalledBack = true
+            case .amended(_, let change): amend(change)
             default: break
             }
             return
         }
         switch event {
-        case .accepted, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten, .retried, .resultMoved,
-            .calledBack:
+        case .accepted, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten, .resultMoved, .calledBack:
             break
+        case .retried(_, let run, _, let at):
+            guard spec.isWorkflow, run == self.run &+ 1 else { return }
+            self.run = run
+            history.append(TaskHistory.Step(kind: .retried, at: at, run: run))
+            isMending = true
+        case .amended(_, let change):
+            amend(change)
+        case .suspended(_, let token, let suspension, let due, let at):
+            guard lease?.token == token else { return }
+            remember(.suspended(isBlocked: !suspension.awaited.isEmpty), token, at, due: due)
+            lease = nil
+            suspend(suspension, until: due)
+        case .released(_, let at):
+            if isSuspended { resume(at) } else if spec.isWorkflow { isMending = false } else { meetGroup(at) }
         case .workflowFailing(_, let step, _):
             failedBy = step
-        case .workflowEnded(_, let status, let failure, let at):
+        case .workflowEnded(_, let status, let failure, let at, let steps):
             guard status.isFinal else { return }
+            if steps > 0 { stepCount = steps }
             self.failure = failure
             end(status, nil, at)
         case .leased(_, let lease):
@@ -171,6 +192,7 @@ public struct TaskRecord: Hashable, Sendable {
         case .completed(_, let token, let result, let executor, let at):
             overtaken(by: token, at)
             checkpoint = []
+            if seldom != nil { awaited = [] }
             self.result = result
             worker = executor
             failure = nil
@@ -284,6 +306,12 @@ public struct TaskRecord: Hashable, Sendable {
         finishedAt = nil
         result = nil
         failure = nil
+        failedBy = nil
+        if seldom != nil || spec.isWorkflow {
+            let completed = awaited.filter { $0.outcome?.end == .completed }
+            changeSeldom { [isWorkflow = spec.isWorkflow] in $0 = Seldom(awaited: completed, isMending: isWorkflow) }
+        }
+        if spec.isHeldAtFirst { status = .blocked }
         waitAnew()
     }
 
@@ -296,7 +324,7 @@ public struct TaskRecord: Hashable, Sendable {
     /// Nothing comes first any more.
     mutating func unblock() {
         isBehind = false
-        guard status == .blocked, verdict != .waits else { return }
+        guard status == .blocked, verdict != .waits, !isHeldBack else { return }
         status = due == nil ? .pending : .scheduled
     }
 
@@ -304,117 +332,6 @@ public struct TaskRecord: Hashable, Sendable {
         guard status == .scheduled else { return }
         status = .pending
         due = nil
-    }
-}
-
-/// What has come of a task. One that waits has nothing of it, and there may be a million of those.
-private struct Course: Omissible {
-    var lease: Lease?
-    var attempts: UInt32 = 0
-    var idleLeases: UInt32 = 0
-    var failures: UInt32 = 0
-    var interruptions: UInt32 = 0
-    var pardoned: UInt32 = 0
-    var duplicatesDiscarded: UInt32 = 0
-    var startedAt: Timestamp?
-    var worker: NodeName?
-    var leasedAt: Timestamp?
-    var finishedAt: Timestamp?
-    var result: TaskResult?
-    var failure: TaskFailure?
-    var finalToken: Token?
-    var failedBy: TaskID?
-    var checkpoint: [UInt8] = []
-    var progress: TaskProgress?
-    var history = TaskHistory()
-}
-
-extension TaskRecord {
-    /// Of the current attempt, while `processing`.
-    public package(set) var lease: Lease? {
-        get { course.get { $0.lease } }
-        set { course.set(isNothing: newValue == nil) { $0.lease = newValue } }
-    }
-    /// Leases of this run.
-    public package(set) var attempts: UInt32 {
-        get { course.get { $0.attempts } ?? 0 }
-        set { course.set(isNothing: newValue == 0) { $0.attempts = newValue } }
-    }
-    /// Leases of this run that ended before their attempt had begun: the grant never arrived, or was given back.
-    public package(set) var idleLeases: UInt32 {
-        get { course.get { $0.idleLeases } ?? 0 }
-        set { course.set(isNothing: newValue == 0) { $0.idleLeases = newValue } }
-    }
-    /// Attempts of this run that failed.
-    public package(set) var failures: UInt32 {
-        get { course.get { $0.failures } ?? 0 }
-        set { course.set(isNothing: newValue == 0) { $0.failures = newValue } }
-    }
-    /// Attempts of this run that were cut off after they had begun.
-    public package(set) var interruptions: UInt32 {
-        get { course.get { $0.interruptions } ?? 0 }
-        set { course.set(isNothing: newValue == 0) { $0.interruptions = newValue } }
-    }
-    /// How many of the interruptions came before the last new checkpoint.
-    public package(set) var pardoned: UInt32 {
-        get { course.get { $0.pardoned } ?? 0 }
-        set { course.set(isNothing: newValue == 0) { $0.pardoned = newValue } }
-    }
-    public package(set) var duplicatesDiscarded: UInt32 {
-        get { course.get { $0.duplicatesDiscarded } ?? 0 }
-        set { course.set(isNothing: newValue == 0) { $0.duplicatesDiscarded = newValue } }
-    }
-    /// Of the last attempt.
-    public package(set) var startedAt: Timestamp? {
-        get { course.get { $0.startedAt } }
-        set { course.set(isNothing: newValue == nil) { $0.startedAt = newValue } }
-    }
-    /// Who had the last attempt.
-    public package(set) var worker: NodeName? {
-        get { course.get { $0.worker } }
-        set { course.set(isNothing: newValue == nil) { $0.worker = newValue } }
-    }
-    /// When the last attempt was leased; nil if that attempt is in the history.
-    public package(set) var leasedAt: Timestamp? {
-        get { course.get { $0.leasedAt } }
-        set { course.set(isNothing: newValue == nil) { $0.leasedAt = newValue } }
-    }
-    public package(set) var finishedAt: Timestamp? {
-        get { course.get { $0.finishedAt } }
-        set { course.set(isNothing: newValue == nil) { $0.finishedAt = newValue } }
-    }
-    public package(set) var result: TaskResult? {
-        get { course.get { $0.result } }
-        set { course.set(isNothing: newValue == nil) { $0.result = newValue } }
-    }
-    /// Of the last failed attempt.
-    public package(set) var failure: TaskFailure? {
-        get { course.get { $0.failure } }
-        set { course.set(isNothing: newValue == nil) { $0.failure = newValue } }
-    }
-    /// The token under which the last outcome was reached, of this run or of the one before.
-    public package(set) var finalToken: Token? {
-        get { course.get { $0.finalToken } }
-        set { course.set(isNothing: newValue == nil) { $0.finalToken = newValue } }
-    }
-    /// Of a workflow: the step by which it fails, once that is decided.
-    public package(set) var failedBy: TaskID? {
-        get { course.get { $0.failedBy } }
-        set { course.set(isNothing: newValue == nil) { $0.failedBy = newValue } }
-    }
-    /// What an attempt has left for the next one, and for a later run: JSON; empty: nothing.
-    public package(set) var checkpoint: [UInt8] {
-        get { course.get { $0.checkpoint } ?? [] }
-        set { course.set(isNothing: newValue.isEmpty) { $0.checkpoint = newValue } }
-    }
-    /// Of the attempt that runs. No event says it: the owner adds it to what it tells (`TaskOwner.withProgress`).
-    public package(set) var progress: TaskProgress? {
-        get { course.get { $0.progress } }
-        set { course.set(isNothing: newValue == nil) { $0.progress = newValue } }
-    }
-    public package(set) var history: TaskHistory {
-        get { course.get { $0.history } ?? TaskHistory() }
-        set { course.set(isNothing: newValue == TaskHistory()) { $0.history = newValue } }
     }
 }
 

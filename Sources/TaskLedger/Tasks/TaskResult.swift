@@ -137,7 +137,7 @@ extension TaskOwner {
     func freesHolders(_ event: LedgerEvent, wasDetached: Bool) -> Bool {
         switch event {
         case .resultMoved: true
-        case .forgotten: wasDetached
+        case .forgotten, .retried: wasDetached
         default: false
         }
     }

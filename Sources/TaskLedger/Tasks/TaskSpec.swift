@@ -85,6 +85,16 @@ public struct TaskSpec: Hashable, Sendable {
         var callbackURL: String?
         var submittedBy: String?
         var unknownFields: [UInt8] = []
+        var novelties = Aside<Novelties>()
+    }
+
+    /// What nodes of 1f272f2 cannot read. Aside once more, since the libraries give every task a key.
+    struct Novelties: Omissible {
+        var unique: Uniqueness?
+        var signals: [Signal] = []
+        var group: String?
+        var join: Join?
+        var round: UInt32 = 0
     }
 
     private var rest = Aside<Rest>()
@@ -124,6 +134,16 @@ public struct TaskSpec: Hashable, Sendable {
     public var unknownFields: [UInt8] {
         get { rest.get { $0.unknownFields } ?? [] }
         set { rest.set(isNothing: newValue.isEmpty) { $0.unknownFields = newValue } }
+    }
+
+    /// Nil: it has none of them.
+    var novelties: Novelties? { rest.get { $0.novelties.value } }
+
+    mutating func changeNovelties(_ change: (inout Novelties) -> Void) {
+        var value = novelties ?? Novelties()
+        change(&value)
+        let isNothing = value == Novelties()
+        rest.set(isNothing: isNothing) { $0.novelties.set(isNothing: isNothing) { $0 = value } }
     }
 
     public init(
@@ -171,7 +191,7 @@ public struct TaskSpec: Hashable, Sendable {
             + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
             + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
-            + unknownFields.count
+            + unknownFields.count + (novelties.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
     }
 }
 

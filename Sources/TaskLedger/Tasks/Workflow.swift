@@ -54,6 +54,8 @@ public struct WorkflowPlan: Hashable, Sendable {
 
     /// What has not begun is cancelled when a step fails; else what does not depend on that step goes on.
     public var stopsOnFailure: Bool
+    /// Nothing is undone when all steps have ended and some have failed: it waits until a client retries or cancels it.
+    public var pausesOnFailure = false
     /// One of an occasion at most.
     public var callbacks: [Callback]
 
@@ -114,6 +116,16 @@ public struct WorkflowPart: Hashable, Sendable {
 extension TaskSpec {
     /// A workflow, and no task.
     public var isWorkflow: Bool { if case .root? = workflow?.role { true } else { false } }
+
+    /// The metadata under which a task of a message names its topic, and its subscription.
+    public static let topicLabel = "topic"
+    public static let subscriptionLabel = "subscription"
+
+    /// It was made for a subscription.
+    public var isOfMessage: Bool {
+        workflow != nil && metadata.contains { $0.key == Self.topicLabel }
+            && metadata.contains { $0.key == Self.subscriptionLabel && $0.value == workflow?.ref }
+    }
 
     /// A client that submits tasks cannot have chosen it: the owner of the workflow enqueues it.
     var isEnqueuedByWorkflow: Bool {

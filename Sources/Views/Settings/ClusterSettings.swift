@@ -23,6 +23,8 @@ public struct ClusterSettings: Hashable, Sendable {
     public var applied: [AppliedChange]
     /// Only nodes with the cluster key are heard.
     public var isSealed = false
+    /// Which kinds of entries and messages may be written: all that a node of this vocabulary reads. It never falls.
+    public var vocabulary: UInt64 = 0
 
     public init(
         copies: UInt8 = 2, queues: [QueueSettings] = [], subscriptions: [Subscription] = [],

@@ -24,6 +24,8 @@ public enum SettingsOperation: Hashable, Sendable {
     case requireTokens(Bool)
     /// Whether only nodes with the cluster key are heard.
     case seal(Bool)
+    /// The vocabulary is at least this from now on.
+    case vocabulary(UInt64)
 }
 
 /// A setting of a queue, and its new value; nil: as without the setting.
@@ -122,6 +124,7 @@ extension ClusterSettings {
         case .revokeToken(let name): next.tokens.removeAll { $0.name == name }
         case .requireTokens(let isRequired): next.requiresTokens = isRequired
         case .seal(let isSealed): next.isSealed = isSealed
+        case .vocabulary(let number): next.vocabulary = max(vocabulary, number)
         }
         do throws(ViewError) {
             try next.validate()

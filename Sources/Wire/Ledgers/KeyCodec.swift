@@ -70,6 +70,7 @@ extension ByteWriter {
         case .unknown: uint8(4)
         case .queueFull: uint8(5)
         case .late: uint8(6)
+        case .takenIn: uint8(7)
         }
         taskID(value.task)
     }
@@ -158,6 +159,7 @@ extension ByteReader {
         case 4: .unknown(try taskID())
         case 5: .queueFull(try taskID())
         case 6: .late(try taskID())
+        case 7: .takenIn(try taskID())
         default: throw .invalid("decision about a key")
         }
     }

@@ -64,6 +64,7 @@ extension ByteWriter {
         parentOutcomes(value.parents)
         field(1, value.checkpoint, unless: []) { $0.byteString($1) }
         field(2, value.isSuspect, unless: false) { $0.bool($1) }
+        field(3, value.awaited, unless: []) { $0.awaited($1) }
         endFields()
     }
 
@@ -80,6 +81,9 @@ extension ByteWriter {
             uint8(3)
         case .released:
             uint8(4)
+        case .waits(let suspension):
+            uint8(5)
+            self.suspension(suspension)
         }
         endFields()
     }
@@ -150,6 +154,7 @@ extension ByteReader {
             switch number {
             case 1: assignment.checkpoint = try reader.checkpoint()
             case 2: assignment.isSuspect = try reader.bool()
+            case 3: assignment.awaited = try reader.awaited()
             default: return false
             }
             return true
@@ -169,6 +174,7 @@ extension ByteReader {
         case 2: .failed(try taskFailure())
         case 3: .stopped
         case 4: .released
+        case 5: .waits(try suspension())
         default: throw .invalid("outcome of an attempt")
         }
     }

@@ -12,6 +12,10 @@ extension ByteWriter {
     public mutating func ledgerEntry(_ value: LedgerEntry) {
         place(value.place)
         ledgerEvent(value.event)
+        // A field of the entry, since readers of 1f272f2 skip those.
+        if case .workflowEnded(_, _, _, _, let steps) = value.event {
+            field(1, steps, unless: 0) { $0.varint(UInt64($1)) }
+        }
         endFields()
     }
 
@@ -30,7 +34,7 @@ extension ByteWriter {
         case .workflowFailing(_, let step, let at):
             taskID(step)
             timestamp(at)
-        case .workflowEnded(_, let status, let failure, let at):
+        case .workflowEnded(_, let status, let failure, let at, _):
             uint8(status.rawValue)
             optional(failure) { $0.taskFailure($1) }
             timestamp(at)
@@ -61,7 +65,14 @@ extension ByteWriter {
         case .saved(_, let token, let checkpoint):
             self.token(token)
             byteString(checkpoint)
-        case .cancelRequested(_, let at), .cancelled(_, let at), .expired(_, let at):
+        case .amended(_, let change):
+            amendment(change)
+        case .suspended(_, let token, let suspension, let due, let at):
+            self.token(token)
+            self.suspension(suspension)
+            instant(due)
+            timestamp(at)
+        case .cancelRequested(_, let at), .cancelled(_, let at), .expired(_, let at), .released(_, let at):
             timestamp(at)
         case .changed(_, let priority, let due, let at):
             self.priority(priority)
@@ -91,8 +102,14 @@ extension ByteReader {
     }
 
     public mutating func ledgerEntry() throws(WireError) -> LedgerEntry {
-        let entry = LedgerEntry(place: try place(), event: try ledgerEvent())
-        try skipFields()
+        var entry = LedgerEntry(place: try place(), event: try ledgerEvent())
+        try fields { reader, number throws(WireError) in
+            guard number == 1, case .workflowEnded(let id, let status, let failure, let at, _) = entry.event else {
+                return false
+            }
+            entry.event = .workflowEnded(id, status, failure, at: at, steps: try reader.counter("steps"))
+            return true
+        }
         return entry
     }
 
@@ -132,6 +149,10 @@ extension ByteReader {
         case 25: .resultMoved(try taskID(), try attemptToken(), to: try resultHolders())
         case 27: .saved(try taskID(), try attemptToken(), try checkpoint())
         case 26: .calledBack(try taskID(), try acceptance())
+        case 28: .amended(try taskID(), try amendment())
+        case 29:
+            .suspended(try taskID(), try attemptToken(), try suspension(), due: try instant(), at: try timestamp())
+        case 30: .released(try taskID(), at: try timestamp())
         // It cannot be skipped: what follows it would mean something else. So no version writes a new kind before all
         // members of the cluster can read it.
         default: throw .invalid("kind of ledger event")
@@ -165,6 +186,9 @@ extension LedgerEvent {
         case .bound: 15
         case .calledBack: 26
         case .saved: 27
+        case .amended: 28
+        case .suspended: 29
+        case .released: 30
         }
     }
 }

@@ -121,6 +121,20 @@ extension ByteWriter {
             optional(delay) { $0.varint($1) }
         case .retry: uint8(2)
         case .purge: uint8(3)
+        case .answer(.value(let result), let token):
+            uint8(4)
+            taskResult(result)
+            self.token(token)
+        case .answer(.failure(let failure), let token):
+            uint8(5)
+            taskFailure(failure)
+            self.token(token)
+        case .mend(let payloads):
+            uint8(6)
+            array(payloads) { writer, new in
+                writer.string(new.ref)
+                writer.byteString(new.payload)
+            }
         }
     }
 
@@ -191,6 +205,15 @@ extension ByteReader {
                     }))
         case 2: return TaskChangeRequest(task: task, wish: .retry)
         case 3: return TaskChangeRequest(task: task, wish: .purge)
+        case 4: return TaskChangeRequest(task: task, wish: .answer(.value(try taskResult()), try attemptToken()))
+        case 5: return TaskChangeRequest(task: task, wish: .answer(.failure(try taskFailure()), try attemptToken()))
+        case 6:
+            let payloads = try array(upTo: Limits.newPayloads, "payloads") { reader throws(WireError) in
+                NewPayload(
+                    ref: try reader.string(upTo: Limits.nameBytes, "ref"),
+                    payload: try reader.byteString(upTo: Limits.payloadBytes, "payload"))
+            }
+            return TaskChangeRequest(task: task, wish: .mend(payloads))
         default: throw .invalid("wish")
         }
     }

@@ -31,6 +31,9 @@ extension ByteWriter {
             uint8(6)
         case .released:
             uint8(7)
+        case .suspended(let isBlocked):
+            uint8(8)
+            bool(isBlocked)
         }
         timestamp(value.at)
         varint(UInt64(value.run))
@@ -63,6 +66,7 @@ extension ByteReader {
         case 5: kind = .changed(try priority(), from: try priority())
         case 6: kind = .cancelRequested
         case 7: kind = .released
+        case 8: kind = .suspended(isBlocked: try bool())
         default: throw .invalid("kind of a step")
         }
         let step = TaskHistory.Step(

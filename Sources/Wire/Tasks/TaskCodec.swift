@@ -39,6 +39,7 @@ extension ByteWriter {
         field(14, value.orderingKey) { $0.string($1) }
         field(15, value.callbackURL) { $0.string($1) }
         field(16, value.submittedBy) { $0.string($1) }
+        novelties(of: value)
         encoded(value.unknownFields)
         endFields()
     }
@@ -124,6 +125,7 @@ extension ByteWriter {
         field(25, value.checkpoint, unless: []) { $0.byteString($1) }
         field(26, value.progress) { $0.taskProgress($1) }
         field(27, value.pardoned, unless: 0) { $0.varint(UInt64($1)) }
+        if value.hasSeldomFields { seldomFields(of: value) }
         endFields()
     }
 }
@@ -199,7 +201,7 @@ extension ByteReader {
             case 14: spec.orderingKey = try reader.key("ordering key")
             case 15: spec.callbackURL = try reader.string(upTo: Limits.urlBytes, "callback URL")
             case 16: spec.submittedBy = try reader.string(upTo: Limits.submitterBytes, "submitter")
-            default: return false
+            default: return try reader.novelty(number, of: &spec)
             }
             return true
         }
@@ -340,7 +342,7 @@ extension ByteReader {
         case 25: record.checkpoint = try checkpoint()
         case 26: record.progress = try taskProgress()
         case 27: record.pardoned = try counter("pardoned interruptions")
-        default: return false
+        default: return try seldomField(number, of: &record)
         }
         return true
     }

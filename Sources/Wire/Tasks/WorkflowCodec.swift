@@ -140,9 +140,14 @@ extension ByteReader {
 
     public mutating func workflow() throws(WireError) -> [TaskRecord]? {
         try optional { reader throws(WireError) in
-            try reader.array(upTo: 2 * Limits.workflowTasks + 8, "tasks of a workflow") { reader throws(WireError) in
+            try reader.array(upTo: Limits.toldOfWorkflow, "tasks of a workflow") { reader throws(WireError) in
                 try reader.taskRecord()
             }
         }
     }
+}
+
+extension Limits {
+    /// Records that tell of one workflow: its steps, their compensations, its callbacks, and some steps of each group.
+    static let toldOfWorkflow = 2 * workflowTasks + 8 + workflowGroups * toldOfGroup
 }

@@ -25,6 +25,8 @@ extension ByteWriter {
         }
         // Who does not know it would let everybody in.
         if value.isSealed { field(4, isEssential: true) { $0.bool(true) } }
+        // Who does not know it cannot read the ledgers.
+        if value.vocabulary > 0 { field(5, isEssential: true) { $0.varint(value.vocabulary) } }
         endFields()
     }
 
@@ -118,6 +120,9 @@ extension ByteWriter {
         case .seal(let isSealed):
             uint8(20)
             bool(isSealed)
+        case .vocabulary(let number):
+            uint8(21)
+            varint(number)
         }
     }
 
@@ -191,6 +196,7 @@ extension ByteReader {
                     try reader.tokenSettings()
                 }
             case 4: settings.isSealed = try reader.bool()
+            case 5: settings.vocabulary = try reader.number(upTo: Limits.vocabulary, "vocabulary")
             default: return false
             }
             return true
@@ -278,6 +284,7 @@ extension ByteReader {
         case 16: .revokeToken(try settingName("token"))
         case 17: .requireTokens(try bool())
         case 20: .seal(try bool())
+        case 21: .vocabulary(try number(upTo: Limits.vocabulary, "vocabulary"))
         default: throw .invalid("operation on the settings")
         }
     }

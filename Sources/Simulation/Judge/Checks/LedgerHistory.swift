@@ -253,7 +253,7 @@ struct LedgerHistory {
                 return (.falseWorkflow, "\(id) is failing by \(step), and was before")
             }
             history.isFailing = true
-        case .workflowEnded(_, let status, _, _):
+        case .workflowEnded(_, let status, _, _, _):
             if let open = rosters[id]?.open.min(), !inherited.contains(id) {
                 return (.falseWorkflow, "\(id) is \(status.name), and its task \(open) has not ended")
             }
@@ -402,7 +402,7 @@ struct LedgerHistory {
         case .workflowFailing(_, let step, _):
             fold(19)
             fold(step.low)
-        case .workflowEnded(_, let status, _, _):
+        case .workflowEnded(_, let status, _, _, _):
             fold(20)
             fold(UInt64(status.rawValue))
         case .resultMoved(_, let token, let holders):

@@ -58,6 +58,7 @@ extension TaskOwner {
     public func anyMember(of workflow: TaskID) -> TaskRecord? {
         guard let index = index(of: workflow),
             let member = ledgers[index].workflows[workflow]?.members.first(where: { $0 != workflow })
+                ?? ledgers[index].workflows[workflow]?.groups.first?.members.first
         else { return nil }
         return task(member)
     }
@@ -65,5 +66,5 @@ extension TaskOwner {
 
 extension TaskRecord {
     /// Rests after a failed attempt.
-    var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 }
+    var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 && failure != nil }
 }

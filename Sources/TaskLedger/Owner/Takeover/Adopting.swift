@@ -7,7 +7,8 @@ public import ApusPrimitives
 /// one there is instead; a workflow is cancelled. Of a firing nobody was told, so it is left out.
 extension TaskOwner {
     private func isOfWorkflow(_ event: LedgerEvent, in index: Int) -> Bool {
-        event.task.flatMap { ledgers[index].primary.state[$0] }?.spec.workflow != nil
+        if case .acceptedTogether(let steps) = event, steps.first?.spec.group != nil { return true }
+        return event.task.flatMap { ledgers[index].primary.state[$0] }?.spec.workflow != nil
     }
 
     /// What a replica with another history holds and this primary may lack: tasks that nobody here knows are accepted,
@@ -83,6 +84,8 @@ extension TaskOwner {
                 adopted.insert(acceptance.id)
             // True at every node.
             case .bound: record(entry.event, in: index)
+            case .acceptedTogether(let steps) where isBequest && steps.first?.spec.group != nil:
+                adopted.formUnion(adopt(grouped: steps, in: index))
             case .acceptedTogether(let acceptances) where known == nil:
                 guard let first = acceptances.first, first.spec.isWorkflow else { continue }
                 let other = isBequest ? successor(of: first, at: now) : nil
@@ -100,6 +103,7 @@ extension TaskOwner {
                     effects.append(.stop(AttemptID(ledger: ledger, id: id, token: lease.token), at: lease.holder))
                 }
                 let end = known.map { endTime(of: $0, in: index, at) } ?? at
+                if let known { keepSignal(known, in: index, at: now) }
                 record(.completed(id, token, result: result, by: executor, at: end), in: index, then: .ended(id))
                 adopted.insert(id)
             case .failed(let id, let token, _, _, _) where known?.lease?.token == token:
@@ -110,10 +114,21 @@ extension TaskOwner {
                 adopted.insert(delivery.id)
             case .accepted, .leased, .started, .completed, .failed, .rescheduled, .interrupted, .cancelRequested,
                 .cancelled, .expired, .duplicateDiscarded, .forgotten, .changed, .retried, .dependencyEnded,
-                .acceptedTogether, .workflowFailing, .workflowEnded, .resultMoved, .calledBack, .saved:
+                .acceptedTogether, .workflowFailing, .workflowEnded, .resultMoved, .calledBack, .saved, .amended,
+                .suspended, .released:
                 break
             }
         }
+    }
+
+    /// Steps of groups come after their workflow, part by part: see `OrphanedCopy`.
+    private mutating func adopt(grouped steps: [Acceptance], in index: Int) -> [TaskID] {
+        guard let root = steps.first?.spec.workflow?.workflow, isOpenWorkflow(root, in: index),
+            let known = groupedSteps(steps.map { $0.spec.workflow?.ref ?? "" }, of: root)
+        else { return [] }
+        let new = zip(steps, known).filter { $0.1 == nil && !ledgers[index].primary.state.has($0.0.id) }.map(\.0)
+        if !new.isEmpty { acceptTogether(new, in: index) }
+        return new.map(\.id)
     }
 
     /// What its key stands for by now, as far as this node knows, for at least as long as it would have stood for this task; nil: for
@@ -178,7 +193,7 @@ extension TaskOwner {
         let first: Acceptance? =
             switch event {
             case .accepted(let acceptance): acceptance
-            case .acceptedTogether(let acceptances): acceptances.first
+            case .acceptedTogether(let acceptances) where acceptances.first?.spec.group == nil: acceptances.first
             default: nil
             }
         guard let shard = first.map({ OrphanedCopy.shard(of: $0.id, $0.spec) }) else { return true }

@@ -138,7 +138,7 @@ extension TaskOwner {
                 watch(lease, of: attempt, record.spec, at: now)
             }
         case .blocked:
-            parents.add(blocked: record)
+            watch(blocked: record, in: index)
         case .completed, .failed, .cancelled, .expired:
             ledgers[index].primary.whenCommitted(.ended(id))
             uncommittedEnds.insert(id)

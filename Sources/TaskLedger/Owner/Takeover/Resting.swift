@@ -23,7 +23,7 @@ extension TaskOwner {
         if PlantedBug.isActive(.toldWhileResting) { return ledgers[index].primary.whenCommitted(action) }
         #endif
         switch action {
-        case .ended, .accepted:
+        case .ended, .accepted, .stir:
             guard ledgers[index].restsUntil == nil else { return ledgers[index].withheld.append(action) }
         case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited: break
         }

@@ -178,7 +178,7 @@ extension TaskOwner {
             case .start: slots.endReservation()
             case .ended(let id): uncommittedEnds.remove(id)
             case .resultSettled(let id): resultSettled(id)
-            case .grant, .settle, .shardsFrozen, .inherited: break
+            case .grant, .settle, .shardsFrozen, .inherited, .stir: break
             }
         }
         unqueueAll(of: owned)

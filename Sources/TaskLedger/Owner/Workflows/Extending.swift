@@ -11,6 +11,8 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
     case full
     /// A task of it is called so already.
     case taken
+    /// It would have more groups, or steps in groups, than may be.
+    case tooLarge
 }
 
 /// Adding tasks to a workflow while it runs: what a step of it finds out may be what has to be done. As long as a step has not
@@ -36,12 +38,17 @@ extension TaskOwner {
         }
         // It was taken over a moment ago, and not all of its tasks are known yet: they may have such names.
         guard ledgers[index].inheritance == nil else { return .full }
-        let members = (ledgers[index].workflows[root]?.members ?? []).compactMap { ledgers[index].primary.state[$0] }
+        let members = members(of: record, in: index)
+        let groups = ledgers[index].workflows[root]?.groups ?? []
         let parts = members.compactMap(\.spec.workflow)
         guard !record.status.isFinal, record.failedBy == nil, !record.isCancelRequested,
-            parts.allSatisfy(\.isStep), members.contains(where: { !$0.status.isFinal })
+            parts.allSatisfy(\.isStep), members.contains(where: { !$0.status.isFinal }) || groups.contains(where: \.hasWork)
         else { return .over }
-        guard members.count + specs.count <= Limits.workflowTasks, fitting(specs) == specs.count,
+        let grouped = specs.compactMap(\.group)
+        guard groups.reduce(grouped.count, { $0 + $1.members.count }) <= Limits.groupedSteps,
+            Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups
+        else { return .tooLarge }
+        guard members.count + specs.count - grouped.count <= Limits.workflowTasks, fitting(specs) == specs.count,
             !ledgers[index].primary.isCongested
         else { return .full }
         let refs = Set(parts.map(\.ref))
@@ -50,9 +57,8 @@ extension TaskOwner {
         #else
         let mayRepeat = false
         #endif
-        guard mayRepeat || specs.allSatisfy({ $0.workflow.map { !refs.contains($0.ref) } ?? false }) else {
-            return .taken
-        }
+        let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.step(ref) == nil } }
+        guard mayRepeat || specs.allSatisfy({ $0.workflow.map { isFree($0.ref) } ?? false }) else { return .taken }
         acceptTogether(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
         meters.noteArrivals(specs, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: request))

@@ -11,6 +11,8 @@ public import ApusPrimitives
 /// | --- | --- |
 /// | a step has ended without success, its failure is not tolerated, and the plan stops on failure | `workflowFailing`: from then on it stays so |
 /// | it is failing, or is to be cancelled | steps that no executor has are `cancelled`; those that run go on |
+/// | all steps of a group have ended | steps that wait for it are `released`, or end: see `Groups` |
+/// | all steps have ended, some without success, and the plan pauses | nothing, until a client retries or cancels it |
 /// | all steps have ended, some without success | compensations, one after the other: that of the step that completed last comes first; the next is accepted when the end of the one before is committed |
 /// | that is over | the callbacks that fit are `accepted`, all at once |
 /// | these have ended | `workflowEnded`: completed, failed or cancelled |
@@ -30,15 +32,24 @@ public import ApusPrimitives
 extension TaskOwner {
     /// The tasks of one workflow: what would else be looked up in the records, at each of their ends.
     struct Roster: Sendable {
-        var members: Set<TaskID> = []  // Bound: `Limits.workflowTasks`.
+        /// Those outside of groups.
+        var members: Set<TaskID> = []  // Bound: `Limits.workflowTasks`, and what each run adds to undo them.
         /// Those whose end is not committed.
         var open: Set<TaskID> = []  // Bound: `members`.
         /// Milliseconds, of the latest end.
         var latestEnd = Int64.min
+        /// While it is being mended: the members are done.
+        var areMembersMended = false
+        /// Ascending by name; at most `Limits.workflowGroups`.
+        var groups: [StepGroup] = []
 
         mutating func enroll(_ record: TaskRecord) {
-            members.insert(record.id)
-            open.insert(record.id)
+            if let name = record.spec.group {
+                change(group: name) { $0.note(record) }
+            } else {
+                members.insert(record.id)
+                open.insert(record.id)
+            }
             if let end = record.finishedAt?.milliseconds { latestEnd = max(latestEnd, end) }
         }
     }
@@ -74,9 +85,9 @@ extension TaskOwner {
     /// The end of a task of a workflow is committed.
     mutating func leaveOpen(_ record: TaskRecord, in index: Int) {
         guard let part = record.spec.workflow, part.workflow != record.id else { return }
-        ledgers[index].workflows[part.workflow]?.open.remove(record.id)
+        let wasLast = ledgers[index].workflows[part.workflow]?.close(record)
         // Its children are told by themselves: nothing else follows from a success but the last.
-        if record.status != .completed || ledgers[index].workflows[part.workflow]?.open.isEmpty == true {
+        if record.status != .completed || wasLast == true || record.spec.isGate {
             stirred.insert(part.workflow)
         }
     }
@@ -85,10 +96,10 @@ extension TaskOwner {
         if root == id {
             ledgers[index].workflows[id] = nil
             ledgers[index].storedWorkflows.remove(id)
+            ledgers[index].mendable.remove(id)
             letGoOfSteps(of: id, in: index)
-        } else {
-            ledgers[index].workflows[root]?.members.remove(id)
-            ledgers[index].workflows[root]?.open.remove(id)
+        } else if let record = ledgers[index].primary.state[id] {
+            ledgers[index].workflows[root]?.remove(record)
         }
     }
 
@@ -104,6 +115,7 @@ extension TaskOwner {
             guard let index = index(of: root), let record = ledgers[index].primary.state[root], !record.status.isFinal,
                 case .root(let plan) = record.spec.workflow?.role
             else { continue }
+            guard !record.isMending || goOnMending(root, in: index, at: now, timestamp) else { continue }
             Advance(
                 root: root, plan: plan, index: index, now: now, timestamp: timestamp, microseconds: microseconds
             ).carryOut(on: &self)
@@ -125,15 +137,25 @@ extension TaskOwner {
         return !status.isFinal || settings.hasRegistry && !ledgers[index].storedWorkflows.contains(part.workflow)
     }
 
-    /// What is known of a workflow; nil: this node does not own it, or does not know all of its tasks yet.
+    /// The tasks of a workflow outside of its groups, ascending. Of compensations and callbacks those of this run.
+    func members(of root: TaskRecord, in index: Int) -> [TaskRecord] {
+        (ledgers[index].workflows[root.id]?.members ?? []).sorted().compactMap { ledgers[index].primary.state[$0] }
+            .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
+    }
+
+    /// What is known of a workflow, with a few steps of each group; nil: this node does not own it, or does not know all of its
+    /// tasks yet.
     public func workflow(_ root: TaskID) -> [TaskRecord]? {
-        guard let index = index(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow,
+        guard let index = index(of: root), var record = ledgers[index].primary.state[root], record.spec.isWorkflow,
             ledgers[index].inheritance == nil
         else {
             return nil
         }
-        let members = ledgers[index].workflows[root]?.members.sorted() ?? []
-        return [record] + members.compactMap { ledgers[index].primary.state[$0] }
+        let members = members(of: record, in: index)
+        guard let groups = ledgers[index].workflows[root]?.groups, !groups.isEmpty else { return [record] + members }
+        record.groups = groups.map(\.counts)
+        let samples = groups.flatMap(\.samples).compactMap { ledgers[index].primary.state[$0] }
+        return [record] + (members + samples).sorted { $0.id < $1.id }
     }
 
     /// One look at one workflow.
@@ -146,14 +168,14 @@ extension TaskOwner {
         let microseconds: UInt64
 
         func carryOut(on owner: inout TaskOwner) {
-            let members = (owner.ledgers[index].workflows[root]?.members ?? []).sorted()
-                .compactMap { owner.ledgers[index].primary.state[$0] }
+            guard let record = owner.ledgers[index].primary.state[root] else { return }
+            let members = owner.members(of: record, in: index)
             let steps = members.filter { $0.spec.workflow?.isStep == true }
             let ended = Set(members.filter { $0.status.isFinal && owner.isTellable($0) }.map(\.id))
             let hasEnded = { (record: TaskRecord) in ended.contains(record.id) }
             let tolerated = toleratedFailures(steps)
             let failed = steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
-            guard let record = owner.ledgers[index].primary.state[root] else { return }
+                + owner.groupFailures(of: root, in: index)
             var isStopping = record.failedBy != nil || record.isCancelRequested
             if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { ends($0, before: $1) }) {
                 owner.record(.workflowFailing(root, by: first.id, at: timestamp), in: index)
@@ -164,14 +186,19 @@ extension TaskOwner {
                     let at = owner.endTime(of: step, in: index, timestamp)
                     owner.record(.cancelled(step.id, at: at), in: index, then: .ended(step.id))
                 }
+                owner.cancelGroups(of: root, in: index, timestamp)
+            } else {
+                owner.join(steps, of: root, in: index, timestamp)
             }
             #if PLANTED_BUGS
             let awaitsSteps = !PlantedBug.isActive(.stepsNotAwaited)
             #else
             let awaitsSteps = true
             #endif
-            guard !awaitsSteps || steps.allSatisfy(hasEnded) else { return }
+            let groups = owner.ledgers[index].workflows[root]?.groups ?? []
+            guard !awaitsSteps || steps.allSatisfy(hasEnded) && groups.allSatisfy(\.isOver) else { return }
             let isFailed = record.failedBy != nil || !failed.isEmpty
+            if isFailed, plan.pausesOnFailure, !record.isCancelRequested { return }
             if isFailed, !compensate(steps, members, hasEnded, on: &owner) { return }
             guard callBack(steps, members, isFailed, hasEnded, on: &owner) else { return }
             end(record, members, failed, isFailed, on: &owner)
@@ -260,6 +287,10 @@ extension TaskOwner {
                 retry: followUp.retry, timeout: followUp.timeout,
                 dependencies: TaskDependencies(parents: parents, onFailure: .run))
             spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
+            spec.round = (owner.ledgers[index].primary.state[root]?.run ?? 1) - 1
+            if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
+                spec.join = TaskSpec.Join(group: nil, onFailure: .run)
+            }
             let id = owner.ids.next(for: owner.ledgers[index].primary.id, microseconds: microseconds)
             owner.record(
                 .accepted(Acceptance(id: id, spec: spec, enqueuedAt: now, due: nil, expires: nil)), in: index)
@@ -270,7 +301,7 @@ extension TaskOwner {
             on owner: inout TaskOwner
         ) {
             let status: TaskStatus = !isFailed ? .completed : record.isCancelRequested ? .cancelled : .failed
-            let first = members.first { $0.id == record.failedBy } ?? failed.min { ends($0, before: $1) }
+            let first = record.failedBy.flatMap { owner.ledgers[index].primary.state[$0] } ?? failed.min { ends($0, before: $1) }
             var message = first.map { step in
                 "step \"\(step.spec.workflow?.ref ?? "")\" (\(step.id)) is \(step.status.name)"
                     + (step.failure.map { ": \($0.type)" } ?? "")
@@ -291,7 +322,10 @@ extension TaskOwner {
                     type: broken.isEmpty ? "step_failed" : "compensation_failed",
                     message: message ?? "it was cancelled", isRetryable: false)
             let at = owner.endTime(of: record, in: index, timestamp)
-            owner.record(.workflowEnded(root, status, failure, at: at), in: index, then: .ended(root))
+            // The tasks of a message have nothing to do with each other: each is run again by itself.
+            let isMendable = status == .failed && !members.contains(where: \.spec.isOfMessage)
+            let steps = isMendable ? owner.stepCount(of: record, in: index) : 0
+            owner.record(.workflowEnded(root, status, failure, at: at, steps: steps), in: index, then: .ended(root))
         }
     }
 }

@@ -1,0 +1,144 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// The member `unique` of a task, before the other fields are known.
+struct UniqueFields {
+    /// Its key may still have places for values of the payload.
+    var value = Uniqueness(key: "", onRepeat: .keep)
+    /// Milliseconds of its tumbling windows.
+    var align: UInt64?
+}
+
+extension FieldReader {
+    /// An object, or only a key.
+    mutating func unique(_ pointer: String) throws(JSONError) -> UniqueFields? {
+        var fields = UniqueFields()
+        if try parser.peek() == .string {
+            guard let key = try text(pointer, upTo: Limits.keyBytes) else { return nil }
+            fields.value.key = key
+            return fields
+        }
+        guard try next(is: .object, pointer, "a key, or an object with \"key\"") else { return nil }
+        let errorsBefore = errors.count
+        try parser.beginObject()
+        var members = Members(of: ["key", "on_repeat", "until", "at_most", "size", "align"], at: pointer)
+        while let (name, place) = try next(&members) {
+            switch name {
+            case "key": fields.value.key = try text(place, upTo: Limits.keyBytes) ?? ""
+            case "on_repeat": fields.value.onRepeat = try choice(place, \.name) ?? .keep
+            case "until": fields.value.until = try until(place)
+            case "at_most": fields.value.atMost = try seconds(place, upTo: Limits.horizonSeconds)
+            case "size": fields.value.size = try whole(place, in: 2...Limits.gatheredPayloads).map { UInt32($0) }
+            default: fields.align = try seconds(place, upTo: Limits.timeoutSeconds, allowsZero: false)
+            }
+        }
+        guard errors.count == errorsBefore else { return nil }
+        if fields.value.key.isEmpty { report(pointer + "/key", "is required") }
+        let given: [(isGiven: Bool, name: String, mode: Uniqueness.Repeat)] = [
+            (fields.value.until != .start, "until", .keep), (fields.value.atMost != nil, "at_most", .replace),
+            (fields.value.size != nil, "size", .append), (fields.align != nil, "align", .append),
+        ]
+        for member in given where member.isGiven && member.mode != fields.value.onRepeat {
+            report("\(pointer)/\(member.name)", "is only for \"on_repeat\": \"\(member.mode.name)\"")
+        }
+        return errors.count == errorsBefore ? fields : nil
+    }
+
+    private mutating func until(_ pointer: String) throws(JSONError) -> Uniqueness.Until {
+        guard try parser.peek() == .number else {
+            return try word(pointer, of: ["start", "end"]) == "end" ? .end : .start
+        }
+        return try seconds(pointer, upTo: Limits.horizonSeconds, allowsZero: false).map { .period($0) } ?? .start
+    }
+}
+
+extension SubmissionParser {
+    /// Makes the task's lane of its queue, its type and its key.
+    mutating func settle(_ fields: UniqueFields) {
+        for field in [TaskField.orderingKey, .dependsOn] where isNamed(field) {
+            reader.report("/unique", "\"\(field.rawValue)\" is given too: a task that takes others in cannot have it")
+        }
+        var unique = fields.value
+        guard let key = filled(unique.key) else { return }
+        unique.key = key
+        if let align = fields.align {
+            if isNamed(.delay) || isNamed(.runAt) {
+                reader.report("/unique/align", "says when the task starts: leave \"delay\" and \"run_at\" out")
+            }
+            let time = UInt64(clamping: now.milliseconds)
+            spec.delay = align - time % align
+            unique.window = time + spec.delay
+        }
+        if let limit = unique.atMost { spec.delay = min(spec.delay, limit) }
+        if unique.onRepeat == .append {
+            guard spec.payload.count + 2 <= Limits.payloadBytes else {
+                return reader.report("/payload", "must be at most \(Limits.payloadBytes - 2) bytes to fit an array")
+            }
+            spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
+        }
+        spec.unique = unique
+        // No queue and no type has a line break.
+        spec.orderingKey = Uniqueness.lane(Fingerprint.of(Array("\(spec.queue)\n\(spec.type)\n\(key)".utf8)))
+    }
+
+    /// The key with the values of the payload that it names; nil: that was reported.
+    private mutating func filled(_ key: String) -> String? {
+        guard key.utf8.contains(UInt8(ascii: "{")) else { return key }
+        var missing: String?
+        let payload = spec.payload
+        // The space keeps a text that is nothing but one place from becoming the value itself.
+        let json = PayloadTemplate(JSONWriter.bytes(of: " " + key)).filled(upTo: 8 * Limits.keyBytes) { path in
+            let steps = path.split(separator: ".")
+            let value = steps.first == "payload" ? JSONPullParser.value(at: steps.dropFirst(), in: payload) : nil
+            if value == nil { missing = missing ?? path }
+            return value
+        }
+        if let missing {
+            reader.report("/unique/key", "names \(quoted(missing)), which the task does not have")
+            return nil
+        }
+        var parser = JSONPullParser(json ?? [])
+        // Dropped: the template gives JSON, or nothing when it is too long.
+        guard let text = try? parser.string(), (2...Limits.keyBytes + 1).contains(text.utf8.count) else {
+            reader.report("/unique/key", "must be 1...\(Limits.keyBytes) bytes with the values of the payload")
+            return nil
+        }
+        return String(decoding: text.utf8.dropFirst(), as: UTF8.self)
+    }
+}
+
+extension Schemas {
+    private static let uniqueKey: JSONValue = [
+        "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.keyBytes)),
+        "description": "One among those of the same queue and type. {{payload.NAME}} stands for that value.",
+    ]
+
+    static let unique: JSONValue = [
+        "description": "A task with the same key that has not begun takes this request in.",
+        "anyOf": [
+            uniqueKey, ["type": "null"],
+            [
+                "type": "object", "additionalProperties": false, "required": ["key"],
+                "properties": [
+                    "key": uniqueKey,
+                    "on_repeat": described(
+                        nullable(words(Uniqueness.Repeat.allCases.map(\.name))),
+                        "keep (the default): the first stays. replace: the latest payload and delay count. append: the "
+                            + "payloads gather in an array."),
+                    "until": [
+                        "description": "Of keep: the key counts until the task starts, or ends, or for so many seconds.",
+                        "anyOf": [words(["start", "end"]), seconds("A period.", upTo: Limits.horizonSeconds)],
+                    ],
+                    "at_most": seconds("Of replace: nothing puts the task off for longer.", upTo: Limits.horizonSeconds),
+                    "size": [
+                        "type": ["integer", "null"], "minimum": 2, "maximum": .integer(Int64(Limits.gatheredPayloads)),
+                        "description": "Of append: with so many payloads it starts.",
+                    ],
+                    "align": seconds("Of append: tumbling windows of this length.", upTo: Limits.timeoutSeconds),
+                ],
+            ],
+        ],
+    ]
+}

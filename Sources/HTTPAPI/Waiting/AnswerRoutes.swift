@@ -1,0 +1,131 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import HTTPTypes
+
+extension Route {
+    static let answers: [Route] = [
+        answer("complete", "Completes a task of the type apus.wait.", body: "LeaseResult") { body throws(Problem) in
+            .value(try LeaseParser.result(body))
+        },
+        answer("fail", "Fails a task of the type apus.wait.", body: "LeaseError") { body throws(Problem) in
+            var failure = try LeaseParser.failure(body.isEmpty ? Array("{}".utf8) : body)
+            if failure.type == "handler_error" { failure.type = "rejected" }
+            return .failure(TaskFailure(type: failure.type, message: failure.message, isRetryable: false))
+        },
+        Route(
+            method: .post, path: "/api/signals/{signal}", scope: .submit,
+            operation: Operation(
+                id: "sendSignal", summary: "Gives a signal its value, for those that wait for it now or within a week.",
+                parameters: [.signal], body: "SignalValue", isBodyOptional: true,
+                answers: [.init(status: 200, description: "It has a value: this one, or an earlier one.", schema: "Answer")],
+                problems: [
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full,
+                    .unavailable, .diskFull,
+                ]),
+            handler: { try await $0.signal($1) }),
+    ]
+
+    private static func answer(
+        _ verb: String, _ summary: String, body: String,
+        _ read: @escaping @Sendable ([UInt8]) throws(Problem) -> ClientAnswer
+    ) -> Route {
+        Route(
+            method: .post, path: "/api/tasks/{id}/\(verb)", scope: .submit, patterns: .task,
+            operation: Operation(
+                id: "\(verb)Task", summary: summary, parameters: [.id], body: body, isBodyOptional: true,
+                answers: [.init(status: 200, description: "It has ended: by this answer, or before.", schema: "Answer")],
+                problems: [
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
+                    .resultExpired, .unavailable, .unconfirmed,
+                ]),
+            handler: { try await $0.answer($1, read) })
+    }
+}
+
+extension Operation.Parameter {
+    fileprivate static let signal = Self(
+        name: "signal", place: "path", schema: Schemas.signalName, description: "The name of a signal.")
+}
+
+extension Schemas {
+    static let ofAnswers: [String: JSONValue] = [
+        "SignalValue": described([:], "Any JSON; null if there is no body."),
+        "Answer": object([
+            "id": uuid, "status": status, "recorded": described(boolean, "False: it had ended before this answer."),
+        ]),
+        "File": object(["id": uuid, "bytes": count, "content_type": string, "expires_at": time]),
+    ]
+}
+
+extension API {
+    /// `POST /api/tasks/{id}/complete` and `fail`
+    func answer(_ request: APIRequest, _ read: ([UInt8]) throws(Problem) -> ClientAnswer) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        if !request.body.isEmpty { _ = try BodyFormat.of(request.headers, allowsLines: false) }
+        let answer = try read(request.body)
+        let gone = Problem(.resultExpired, "task \(id) has ended, and is not kept any more", id: id)
+        let outcome: AnswerOutcome = try await ask(about: id, gone: gone) {
+            do {
+                return try await service.answer(id, with: answer)
+            } catch Untold.archived(let document) {
+                return try Self.outcome(ofArchived: document)
+            }
+        }
+        switch outcome {
+        case .ended(let status, let isRecorded):
+            return json(AnswerDocument(id: id, status: status, isRecorded: isRecorded))
+        case .needsNoAnswer:
+            throw Problem(
+                .wrongState, "task \(id) is run by a handler: clients end only tasks of the type \(TaskSpec.waitType)",
+                id: id)
+        case .early:
+            throw Problem(.wrongState, "task \(id) is not at its turn: tasks that it depends on have not ended", id: id)
+        }
+    }
+
+    private static func outcome(ofArchived document: [UInt8]) throws(Untold) -> AnswerOutcome {
+        func word(_ name: Substring) -> String? {
+            JSONPullParser.value(at: [name], in: document).map { String(decoding: $0.dropFirst().dropLast(), as: UTF8.self) }
+        }
+        guard word("task_type") == TaskSpec.waitType else { return .needsNoAnswer }
+        guard let status = word("status").flatMap({ TaskStatus(name: $0) }) else { throw .expired }
+        return .ended(status, isRecorded: false)
+    }
+
+    /// `POST /api/signals/{signal}`
+    func signal(_ request: APIRequest) async throws -> Response {
+        _ = try request.query([])
+        guard FieldReader.isSignal(request.parameter) else {
+            throw Problem.invalid("signal", "\(FieldReader.signalRule), got \(quoted(request.parameter))")
+        }
+        var value = Array("null".utf8)
+        if !request.body.isEmpty {
+            _ = try BodyFormat.of(request.headers, allowsLines: false)
+            do throws(JSONError) {
+                var parser = JSONPullParser(request.body)
+                value = Array(request.body[try parser.skipValue()])
+                try parser.finish()
+            } catch {
+                throw Problem.malformed(error)
+            }
+        }
+        let (id, isRecorded) = try kept(await service.signal(request.parameter, value: value))
+        return json(AnswerDocument(id: id, status: .completed, isRecorded: isRecorded))
+    }
+
+    func kept(_ outcome: DepositOutcome) throws(Problem) -> (id: TaskID, isRecorded: Bool) {
+        switch outcome {
+        case .kept(let id, let isRecorded): return (id, isRecorded)
+        case .refused(.late): throw .unavailable("its task was cancelled at this moment; nothing was kept: try again")
+        case .refused(let refusal): throw problem(of: refusal, taskType: TaskSpec.waitType)
+        }
+    }
+
+    func requireNewWords() async throws(Problem) {
+        if let refusal = await service.useNewWords() { throw problem(of: refusal, taskType: "") }
+    }
+}

@@ -1,0 +1,88 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import Foundation
+import HTTPTypes
+
+extension Route {
+    static let files: [Route] = [
+        Route(
+            method: .post, path: "/api/files", scope: .contribute,
+            operation: Operation(
+                id: "storeFile",
+                summary: "Keeps the body, \(Limits.fileBytes) bytes of anything, where every node can hand it out.",
+                parameters: [
+                    .query("name", ["type": "string", "minLength": 1], "Under which it is saved by who gets it."),
+                    .query(
+                        "ttl", ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.horizonSeconds))],
+                        "Seconds for which it is kept; a day if it is not given."),
+                ], takesBytes: true,
+                answers: [.init(status: 201, description: "It is kept; Location tells where.", schema: "File")],
+                problems: [
+                    .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable, .diskFull,
+                ]),
+            handler: { try await $0.storeFile($1) }),
+        Route(
+            method: .get, path: "/api/files/{id}", scope: .task, patterns: .task,
+            operation: Operation(
+                id: "getFile", summary: "A file, as it was sent.", parameters: [.id],
+                answers: [.init(status: 200, description: "Its bytes.", schema: nil, mediaType: "*/*")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.file($1) }),
+    ]
+}
+
+extension API {
+    /// `POST /api/files`
+    func storeFile(_ request: APIRequest) async throws -> Response {
+        let query = try request.query(["name", "ttl"])
+        guard let seconds = Int(query["ttl"] ?? "86400"), (1...Limits.horizonSeconds).contains(seconds) else {
+            throw Problem.invalid("?ttl", "must be 1...\(Limits.horizonSeconds) seconds, got \(quoted(query["ttl"] ?? ""))")
+        }
+        if let name = query["name"], !(1...Limits.keyBytes).contains(name.utf8.count) {
+            throw Problem.invalid("?name", "must be 1...\(Limits.keyBytes) bytes, got \(name.utf8.count)")
+        }
+        if let coding = request.headers[.contentEncoding], coding.lowercased() != "identity" {
+            throw Problem(.unsupportedMediaType, "cannot read Content-Encoding \(quoted(coding)): send the file as it is")
+        }
+        guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(limit: Limits.fileBytes) }
+        var file = StoredFile(request.body, name: query["name"])
+        // What curl says of any body unless it is told better.
+        if let type = request.headers[.contentType], type != "application/x-www-form-urlencoded" {
+            guard Self.isMediaType(type) else {
+                throw Problem.invalid("Content-Type", "must be a media type such as image/png, got \(quoted(type))")
+            }
+            file.contentType = type
+        }
+        let time = Int64(seconds) * 1000
+        let (id, _) = try kept(await service.store(file, for: UInt64(time), submittedBy: caller?.token.name))
+        return json(
+            FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + time)),
+            status: .created, headers: [.location: "/api/files/\(id)"])
+    }
+
+    private static func isMediaType(_ text: String) -> Bool {
+        text.utf8.count <= Limits.keyBytes && text.contains("/") && text.utf8.allSatisfy { (0x20..<0x7F).contains($0) }
+    }
+
+    /// `GET /api/files/{id}`. A browser saves it and shows nothing: a page in it would run with the dashboard's rights.
+    func file(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        let unknown = Problem(.notFound, "there is no file \(id); it never was, or its time was over long ago", id: id)
+        let gone = Problem(.resultExpired, "file \(id) is not kept any more", id: id)
+        let file = try await ask(about: id, unknown: unknown, gone: gone) {
+            try await service.file(id) { [client = request.client] bytes in await client.hasRoom(for: 2 * bytes) }
+        }
+        let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
+        let name = file.name?.addingPercentEncoding(withAllowedCharacters: plain).map { "; filename*=UTF-8''\($0)" }
+        let headers: HTTPFields = [
+            .contentType: Self.isMediaType(file.contentType) ? file.contentType : StoredFile([]).contentType,
+            .contentDisposition: "attachment" + (name ?? ""), .contentSecurityPolicy: "sandbox",
+            .xContentTypeOptions: "nosniff",
+        ]
+        return Response(status: .ok, headers: headers, body: file.bytes)
+    }
+}

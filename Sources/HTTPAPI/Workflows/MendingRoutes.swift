@@ -1,0 +1,123 @@
+import ApusAPIModel
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusWebServer
+import HTTPTypes
+
+extension Route {
+    static let mending: [Route] = [
+        Route(
+            method: .post, path: "/api/workflows/{id}/retry", scope: .submit,
+            operation: Operation(
+                id: "retryWorkflow", summary: "Runs again what has not completed, and what was undone. The rest goes on.",
+                parameters: [.workflow], body: "WorkflowRetry", isBodyOptional: true,
+                answers: [.init(status: 202, description: "It goes on.", schema: "WorkflowState")],
+                problems: [
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
+                    .alreadyFinished, .resultExpired, .olderMember, .full, .unavailable, .unconfirmed,
+                ]),
+            handler: { try await $0.retryWorkflow($1) }),
+        Route(
+            method: .get, path: "/api/tasks/{id}/parents", scope: .task,
+            operation: Operation(
+                id: "getParents", summary: "How the tasks ended that one has waited for, however many they are.",
+                parameters: [.id, .query("cursor", Schemas.uuid, "next_cursor of the page before.")],
+                answers: [.init(status: 200, description: "A page.", schema: "ParentPage")],
+                problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
+            handler: { try await $0.parents($1) }),
+    ]
+}
+
+extension Schemas {
+    private static let retried: JSONValue = [
+        "type": "object", "additionalProperties": false,
+        "properties": ["payload": described([:], "Instead of the one that it had.")],
+    ]
+
+    static let ofMending: [String: JSONValue] = [
+        "Retry": retried,
+        "WorkflowRetry": [
+            "type": "object", "additionalProperties": false,
+            "properties": [
+                "tasks": [
+                    "type": ["object", "null"], "additionalProperties": retried,
+                    "maxProperties": .integer(Int64(Limits.newPayloads)),
+                    "description": "Steps that have failed, by their refs.",
+                ]
+            ],
+        ],
+        "ParentPage": object(["parents": array(parent), "next_cursor": nullable(uuid)]),
+    ]
+}
+
+extension API {
+    /// `POST /api/workflows/{id}/retry`
+    func retryWorkflow(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        _ = try request.query([])
+        let payloads = try MendingParser.payloads(of: request)
+        let gone = Problem(
+            .resultExpired,
+            "workflow \(id) has ended, and not all its steps are kept any more: submit it again. With \"on_task_failure\": "
+                + "\"pause\" a workflow waits for its retry", id: id)
+        let outcome = try await ask(aboutWorkflow: id, gone: gone) {
+            // A task that is no workflow must not be run again here.
+            _ = try await service.workflow(id)
+            try await requireNewWords()
+            return try await service.carryOut(.mend(payloads), for: id)
+        }
+        if case .refused(let decision, let root) = outcome { throw problem(ofMending: decision, root, id, gone: gone) }
+        // Dropped: that it goes on matters more to the client than why the rest cannot be told.
+        guard let workflow = try? await service.workflow(id) else {
+            throw Problem(.unconfirmed, "workflow \(id) goes on; how far it is cannot be told now", id: id)
+        }
+        return json(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
+    }
+
+    private func problem(
+        ofMending decision: TaskChangeDecision, _ root: TaskSnapshot?, _ id: TaskID, gone: Problem
+    ) -> Problem {
+        switch decision {
+        case .completed, .ended:
+            Problem(.alreadyFinished, "workflow \(id) is \(root?.status.name ?? "over"): submit it again", id: id)
+        case .notEnded:
+            Problem(.wrongState, "workflow \(id) has no failed step, or is undoing its steps: ask when it has ended", id: id)
+        case .beyondMending where root.map({ $0.run > Limits.workflowMends }) ?? false:
+            Problem(.wrongState, "workflow \(id) was retried \(Limits.workflowMends) times: submit it again", id: id)
+        case .beyondMending: gone
+        case .noSuchFailure:
+            Problem.invalid("/tasks", "names a step that the workflow does not have, or that has not failed")
+        case .full:
+            Problem(.full, "the node that owns workflow \(id) has no room for more open tasks", headers: [.retryAfter: "1"])
+        default: Problem.unavailable("workflow \(id) is changing: try again")
+        }
+    }
+
+    /// A step of a workflow that has failed, or pauses, takes its workflow along.
+    ///
+    /// - Returns: nil: it is run again by itself, as any task.
+    func retryWithWorkflow(_ id: TaskID, _ payload: [UInt8]?) async -> Response? {
+        guard confined == nil, case .found(let step) = await service.task(id, wait: nil),
+            step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
+            !step.spec.isOfMessage, case .found(let root) = await service.task(part.workflow, wait: nil),
+            root.status == .failed || !root.status.isFinal && root.spec.plan?.pausesOnFailure == true,
+            await service.useNewWords() == nil
+        else { return nil }
+        let payloads = payload.map { [NewPayload(ref: part.ref, payload: $0)] } ?? []
+        // Dropped: the retry of the step by itself tells what is wrong.
+        guard case .done = try? await service.carryOut(.mend(payloads), for: root.id) else { return nil }
+        guard case .found(let task) = await service.task(id, wait: nil) else { return json(TaskDocument(step)) }
+        return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+    }
+
+    /// `GET /api/tasks/{id}/parents`
+    func parents(_ request: APIRequest) async throws -> Response {
+        let id = try taskID(request)
+        var query = TaskQuery()
+        try readPage(try request.query(["cursor"]), into: &query)
+        let gone = Problem(.resultExpired, "task \(id), or its workflow, has ended: its parents are not kept", id: id)
+        let page = try await ask(about: id, gone: gone) { try await service.parents(of: id, after: query.before) }
+        return json(ParentPageDocument(page), reserving: page.parents.reduce(64) { $0 + 128 + ($1.outcome?.cost ?? 0) })
+    }
+}

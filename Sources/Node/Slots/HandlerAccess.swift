@@ -1,0 +1,48 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskExecution
+import ApusTaskLedger
+
+/// What the handlers of this node ask of the cluster.
+struct HandlerAccess: ClusterAccess {
+    let node: NodeContext
+
+    func file(_ id: TaskID) async throws(HandlerError) -> StoredFile {
+        do {
+            return try await NodeService(node).file(id) { _ in true }
+        } catch {
+            throw HandlerError(error, "file_unavailable", gone: "there is no file \(id), or its time is over")
+        }
+    }
+
+    func store(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID {
+        guard file.bytes.count <= Limits.fileBytes else {
+            throw HandlerError(
+                type: "too_large", message: "a file may have \(Limits.fileBytes) bytes, got \(file.bytes.count)",
+                isRetryable: false)
+        }
+        switch await NodeService(node).store(file, for: milliseconds) {
+        case .kept(let id, _): return id
+        case .refused(let refusal):
+            throw HandlerError(type: "file_not_kept", message: "the file was not kept: \(refusal)", isRetryable: true)
+        }
+    }
+
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(HandlerError) -> ParentPage {
+        do {
+            return try await NodeService(node).parents(of: task, after: cursor)
+        } catch {
+            throw HandlerError(error, "parent_result_unavailable", gone: "its workflow has ended: retry the workflow")
+        }
+    }
+}
+
+extension HandlerError {
+    fileprivate init(_ untold: Untold, _ type: String, gone: String) {
+        switch untold {
+        case .archived, .expired, .unknown: self.init(type: type, message: gone, isRetryable: false)
+        case .unavailable(let reason), .unconfirmed(let reason):
+            self.init(type: type, message: reason, isRetryable: true)
+        }
+    }
+}

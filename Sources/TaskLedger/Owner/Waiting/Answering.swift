@@ -1,0 +1,61 @@
+import ApusPrimitives
+
+/// How a client ends a task that waits for it.
+public enum TaskAnswer: Hashable, Sendable {
+    case value(TaskResult)
+    case failure(TaskFailure)
+}
+
+/// Tasks that a client completes: approvals, signals and files. They have the type `TaskSpec.waitType`.
+///
+/// Such a task is `blocked` until it ends, and has no lease. The node that is asked draws a token for the answer. A large value
+/// is kept under it, and the node knows its own answer by it, should it have to ask again.
+///
+/// - The first answer counts. None counts before the tasks have ended that it depends on.
+/// - Its time to expire begins then, too: the owner writes when that is.
+/// - A signal is such a task under a unique key. Its value binds the key for as long as the result is kept.
+extension TaskOwner {
+    func refusal(ofAnswerUnder token: Token, for record: TaskRecord, in index: Int) -> TaskChangeDecision? {
+        guard record.spec.isWait else { return .needsNoAnswer }
+        guard !record.status.isFinal else { return .ended }
+        // The end of a workflow's task is later than all before it, and those are not all known.
+        guard token.run == record.run, ledgers[index].inheritance == nil || record.spec.workflow == nil else {
+            return .unsettled
+        }
+        guard record.verdict == .isReleased else { return .early }
+        return ledgers[index].primary.isCongested ? .full : nil
+    }
+
+    mutating func take(
+        _ answer: TaskAnswer, under token: Token, for record: TaskRecord, in index: Int, at now: Instant,
+        _ timestamp: Timestamp
+    ) {
+        let (id, end) = (record.id, endTime(of: record, in: index, timestamp))
+        switch answer {
+        case .value(let result):
+            keepSignal(record, in: index, at: now)
+            self.record(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
+        case .failure(let failure):
+            self.record(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
+        }
+    }
+
+    /// Before its value is recorded: a key that names an open signal does no harm, a value without its key is lost.
+    mutating func keepSignal(_ record: TaskRecord, in index: Int, at now: Instant) {
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.signalNotKept) { return }
+        #endif
+        guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
+        let binding = KeyBinding(
+            name: Uniqueness.holder(of: lane), body: BodyDigest(high: 0, low: 0), task: record.id,
+            until: now + .milliseconds(Int64(clamping: record.spec.resultTTL)))
+        self.record(.bound([binding]), in: index)
+    }
+}
+
+extension TaskRecord {
+    /// It may be answered now, and nobody has written yet when it expires.
+    var lacksExpiry: Bool {
+        status == .blocked && expires == nil && spec.expiry != nil && spec.isWait && verdict == .isReleased
+    }
+}

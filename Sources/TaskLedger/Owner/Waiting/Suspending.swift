@@ -1,0 +1,182 @@
+public import ApusPrimitives
+
+/// A task or a signal that an attempt has waited for.
+public struct Awaited: Hashable, Sendable {
+    /// Of a signal: the task that stands for it, once a node has found that.
+    public var id: TaskID
+    public var signal: String?
+    /// Nil: it has not ended, or had not when the wait was over.
+    public var outcome: ParentOutcome?
+    /// It is waited for now.
+    public var isOpen: Bool
+
+    public init(id: TaskID, signal: String? = nil, outcome: ParentOutcome? = nil, isOpen: Bool = true) {
+        self.id = id
+        self.signal = signal
+        self.outcome = outcome
+        self.isOpen = isOpen
+    }
+
+    /// A later wait for the same stands for an earlier one.
+    fileprivate func isLike(_ other: Awaited) -> Bool { id == other.id || signal != nil && signal == other.signal }
+
+    var cost: Int { 64 + (signal?.utf8.count ?? 0) + (outcome?.cost ?? 0) }
+}
+
+/// How an attempt ends that is to be continued.
+public struct Suspension: Hashable, Sendable {
+    /// Milliseconds after which the next attempt begins in any case; nil: a year.
+    public var delay: UInt64?
+    /// At most `Limits.awaited`.
+    public var awaited: [Awaited]
+    /// The first of them that ends is enough.
+    public var isAny: Bool
+    /// JSON that the next attempt gets; empty: nothing. Nil: as before.
+    public var checkpoint: [UInt8]?
+
+    public init(
+        delay: UInt64? = nil, tasks: [TaskID] = [], signals: [String] = [], isAny: Bool = false,
+        checkpoint: [UInt8]? = nil
+    ) {
+        self.delay = delay
+        awaited = tasks.map { Awaited(id: $0) } + signals.map { Awaited(id: TaskID(high: 0, low: 0), signal: $0) }
+        self.isAny = isAny
+        self.checkpoint = checkpoint
+    }
+
+    /// What no reader of the ledger takes; nil: there is nothing.
+    public var excess: String? {
+        if let delay, delay > Limits.horizonMilliseconds { return "it waits for more than a year" }
+        if awaited.count > Limits.awaited { return "it waits for \(awaited.count) things, \(Limits.awaited) is the most" }
+        if delay == nil, awaited.isEmpty { return "it waits for no time, task or signal" }
+        if let count = checkpoint?.count, count > Limits.checkpointBytes {
+            return "its checkpoint has \(count) bytes, \(Limits.checkpointBytes) is the most"
+        }
+        let names = awaited.compactMap(\.signal)
+        guard names.allSatisfy({ (1...Limits.signalBytes).contains($0.utf8.count) }) else {
+            return "the name of a signal must have 1 to \(Limits.signalBytes) bytes"
+        }
+        return nil
+    }
+
+    var cost: Int { awaited.reduce(64 + (checkpoint?.count ?? 0)) { $0 + $1.cost } }
+}
+
+/// Attempts that end by waiting: for a time, for other tasks, for signals.
+///
+/// | it waits for | its status | it is ready again |
+/// | --- | --- | --- |
+/// | a time | `scheduled` | when that has come, as after any delay |
+/// | tasks or signals | `blocked` | by `dependencyEnded`, as in `Releasing`; or by `released` when its time is over |
+///
+/// The attempt has not failed, so no retry is used. It came further, so earlier interruptions are pardoned. Each later attempt
+/// of the run is told all that was waited for, and how that ended.
+extension TaskOwner {
+    mutating func suspend(
+        _ record: TaskRecord, _ lease: Lease, _ suspension: Suspension, by executor: NodeName, in index: Int,
+        at now: Instant, timestamp: Timestamp
+    ) {
+        guard !record.isCancelRequested else {
+            return interrupt(record, lease, isBlamed: false, in: index, timestamp: timestamp)
+        }
+        if let objection = record.objection(to: suspension) {
+            let failure = TaskFailure(type: "cannot_wait", message: objection, isRetryable: false)
+            return fail(record, lease, failure, by: executor, in: index, at: now, timestamp: timestamp)
+        }
+        let due = now + .milliseconds(Int64(suspension.delay ?? Limits.horizonMilliseconds))
+        self.record(.suspended(record.id, lease.token, suspension, due: due, at: timestamp), in: index)
+    }
+
+    /// A task is blocked: its owner looks after what it waits for, and after the time.
+    mutating func watch(blocked record: TaskRecord, in index: Int) {
+        parents.add(blocked: record)
+        if let end = record.patienceEnd { setAlarm(at: end, for: record.id, in: index) }
+        if record.lacksExpiry { setAlarm(at: record.enqueuedAt, for: record.id, in: index) }
+    }
+
+    /// An alarm of a blocked task has come.
+    mutating func look(atBlocked record: TaskRecord, in index: Int, at now: Instant, timestamp: Timestamp) {
+        if record.lacksExpiry, let expiry = record.spec.expiry {
+            amend(record.id, Amendment(expiry: record.expiry(after: expiry, at: now)), in: index)
+        } else if let end = record.patienceEnd, end <= now {
+            self.record(.released(record.id, at: timestamp), in: index)
+        }
+    }
+}
+
+extension TaskRecord {
+    /// An attempt has ended by waiting for other tasks, and that goes on.
+    public var isSuspended: Bool { status == .blocked && awaited.contains(where: \.isOpen) }
+
+    /// It stays blocked, whatever the tasks before it do.
+    var isHeldBack: Bool {
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.answerNotAwaited), spec.isWait, !parents.isEmpty { return false }
+        #endif
+        return spec.isWait || spec.isWorkflow || isSuspended || awaitsGroup
+    }
+
+    /// When a blocked task goes on without what it waits for.
+    var patienceEnd: Instant? {
+        guard status == .blocked else { return nil }
+        if isSuspended { return due }
+        return awaitsGroup ? spec.join?.patience.map { enqueuedAt + .milliseconds(Int64($0)) } : nil
+    }
+
+    fileprivate func objection(to suspension: Suspension) -> String? {
+        if spec.delivery == .atMostOnce { return "it may be started only once, and the next attempt would be a second start" }
+        if suspension.awaited.contains(where: { $0.id == id }) { return "it waits for itself" }
+        return awaited(after: suspension).count > Limits.awaited
+            ? "one run may wait for \(Limits.awaited) different tasks and signals" : nil
+    }
+
+    private func awaited(after suspension: Suspension) -> [Awaited] {
+        suspension.awaited.reduce(into: awaited) { all, next in
+            all.removeAll { $0.isLike(next) }
+            all.append(Awaited(id: next.id, signal: next.signal))
+        }
+    }
+
+    /// Its lease has ended.
+    mutating func suspend(_ suspension: Suspension, until due: Instant) {
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.pauseCounted) { failures &+= 1 }
+        #endif
+        if let saved = suspension.checkpoint { checkpoint = saved }
+        awaited = Array(awaited(after: suspension).suffix(Limits.awaited))
+        awaitsAny = suspension.isAny
+        pardoned = interruptions
+        failure = nil
+        self.due = due
+        status = suspension.awaited.isEmpty ? .scheduled : .blocked
+    }
+
+    /// A task has ended that its last attempt waits for.
+    mutating func learn(awaited outcome: ParentOutcome, of task: TaskID, at: Timestamp) {
+        var all = awaited
+        guard let place = all.firstIndex(where: { $0.isOpen && $0.id == task }) else { return }
+        all[place].outcome = outcome
+        all[place].isOpen = false
+        if all.reduce(0, { $0 + ($1.outcome?.result?.count ?? 0) }) > Limits.parentResultsBytes {
+            all[place].outcome?.result = nil
+        }
+        awaited = all
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.wokenEarly) { return resume(at) }
+        #endif
+        if awaitsAny || !isSuspended { resume(at) }
+    }
+
+    mutating func resume(_ at: Timestamp) {
+        awaited = awaited.map { Awaited(id: $0.id, signal: $0.signal, outcome: $0.outcome, isOpen: false) }
+        awaitsAny = false
+        due = nil
+        status = .pending
+        history.append(TaskHistory.Step(kind: .released, at: at, run: run))
+    }
+}
+
+extension Limits {
+    /// Tasks and signals that the attempts of one run may wait for.
+    public static let awaited = 100
+}

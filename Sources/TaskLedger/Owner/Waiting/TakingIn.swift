@@ -1,0 +1,123 @@
+import ApusPrimitives
+
+/// One task per key: a task that has not begun takes in later requests with its unique key.
+///
+/// The key is a lane, as an ordering key is. So it has a home, which decides alone, and its tasks run one after the other.
+///
+/// | the last task of the lane | `keep` | `replace` | `append` |
+/// | --- | --- | --- | --- |
+/// | was never leased | stays | gets the payload and the delay | gets one more element, if it has room |
+/// | was leased | stays if the key counts until its end; else a new task waits behind it | a new task waits behind it | the same |
+///
+/// - A task with a key starts when its lease is committed. So it starts with all that was answered.
+/// - The entry that takes a request in also binds its idempotency key, or else a mark of its id. Sent again, it adds nothing.
+/// - What a deposed primary could not commit is not adopted: its request may have gone into another task since.
+extension TaskOwner {
+    /// - Parameter id: that the request would have as a task.
+    /// - Returns: the task that has taken it in; nil: none has.
+    mutating func takeIn(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
+        guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.repeatAccepted), !spec.isSignal { return nil }
+        #endif
+        let last = ledgers[index].primary.state.lastTask(of: lane)
+        if let last { reach(last, in: index) }
+        guard unique.onRepeat != .keep else { return keep(last, for: spec, id, lane, in: index, at: now) }
+        let mark = KeyName(key: "\(TaskSpec.reserved)taken/\(id)", orderingKey: lane)
+        if let earlier = ledgers[index].primary.state.keys[mark] { return earlier.task }
+        guard let last,
+            var change = ledgers[index].primary.state.tasks.look(last, { $0.amendment(for: spec, at: now) }) ?? nil
+        else { return nil }
+        guard change.payload != nil else {
+            amend(last, change, in: index)
+            return nil
+        }
+        change.binding =
+            binding(of: spec, to: last, at: now)
+            ?? KeyBinding(name: mark, body: BodyDigest(high: 0, low: 0), task: last, until: now + Limits.takenMemory)
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.takenInTwice) { change.binding = nil }
+        #endif
+        amend(last, change, in: index)
+        return last
+    }
+
+    private mutating func keep(
+        _ last: TaskID?, for spec: TaskSpec, _ id: TaskID, _ lane: String, in index: Int, at now: Instant
+    ) -> TaskID? {
+        let open = last.flatMap { ledgers[index].primary.state[$0] }.flatMap { $0.isWanted(at: now) ? $0 : nil }
+        let held = ledgers[index].primary.state.keys[Uniqueness.holder(of: lane)].flatMap {
+            $0.until > now ? $0.task : nil
+        }
+        let kept: TaskID? =
+            switch spec.unique?.until {
+            case .start, nil: open?.isUnleased == true ? last : nil
+            case .end: open?.id ?? (spec.isSignal ? held : nil)
+            case .period: held
+            }
+        guard let kept else { return nil }
+        let binding = binding(of: spec, to: kept, at: now)
+        // A signal stays for who waits longest.
+        if spec.isSignal, let open, let expiry = spec.expiry.map({ open.expiry(after: $0, at: now) }),
+            open.expires.map({ $0 < expiry.at }) ?? false
+        {
+            amend(kept, Amendment(expiry: expiry, binding: binding), in: index)
+        } else if let binding {
+            record(.bound([binding]), in: index)
+        }
+        return kept
+    }
+
+    private func binding(of spec: TaskSpec, to task: TaskID, at now: Instant) -> KeyBinding? {
+        Acceptance(id: task, spec: spec, at: now).binding
+    }
+}
+
+extension TaskRecord {
+    fileprivate var isUnleased: Bool {
+        #if PLANTED_BUGS
+        if PlantedBug.isActive(.takenInTooLate) { return true }
+        #endif
+        return run == 1 && attempts == 0
+    }
+
+    fileprivate func isWanted(at now: Instant) -> Bool { !isCancelRequested && expires.map { $0 > now } ?? true }
+
+    /// How it takes a request in; nil: not at all. Without a payload: it has no room for that one, and starts.
+    fileprivate func amendment(for request: TaskSpec, at now: Instant) -> Amendment? {
+        guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat, isUnleased,
+            isWanted(at: now)
+        else { return nil }
+        let atOnce: Amendment.Start? = due == nil ? nil : .now
+        guard own.onRepeat == .append else {
+            var start = now + .milliseconds(Int64(request.delay))
+            if let limit = own.atMost { start = min(start, enqueuedAt + .milliseconds(Int64(limit))) }
+            return Amendment(
+                payload: .replaced(request.payload), start: start > now ? .at(start) : atOnce,
+                expiry: request.expiry.map { expiry(after: $0, at: now) })
+        }
+        let size = own.size ?? UInt32(Limits.gatheredPayloads)
+        // What a node with a slow clock sends for an earlier window goes into this one: the order stays.
+        guard own.count < size, wanted.window <= own.window else { return nil }
+        let element = Array(request.payload.dropFirst().dropLast())
+        guard spec.payload.count + element.count < Limits.payloadBytes else {
+            return atOnce.map { Amendment(start: $0) }
+        }
+        return Amendment(payload: .appended(element), start: own.count + 1 >= size ? atOnce : nil)
+    }
+}
+
+extension Acceptance {
+    /// By which its unique key counts for a period.
+    var periodBinding: KeyBinding? {
+        guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
+        return KeyBinding(
+            name: Uniqueness.holder(of: lane), body: BodyDigest(high: 0, low: 0), task: id,
+            until: enqueuedAt + .milliseconds(Int64(clamping: milliseconds)))
+    }
+}
+
+extension Limits {
+    /// How long a request without an idempotency key is known again: far longer than a node goes on sending it.
+    static let takenMemory = Duration.seconds(30)
+}

@@ -1,0 +1,103 @@
+public import ApusPrimitives
+
+/// What an owner changes of a task that no executor has. Nil stays as it is.
+public struct Amendment: Hashable, Sendable {
+    public enum Payload: Hashable, Sendable {
+        case replaced([UInt8])
+        /// More elements for an array that has some.
+        case appended([UInt8])
+
+        public var bytes: [UInt8] {
+            switch self {
+            case .replaced(let bytes), .appended(let bytes): bytes
+            }
+        }
+    }
+
+    public enum Start: Hashable, Sendable {
+        case now
+        case at(Instant)
+    }
+
+    public struct Expiry: Hashable, Sendable {
+        public var at: Instant
+        /// The same in milliseconds from its submission, as its spec tells it.
+        public var afterSubmission: UInt64
+
+        public init(at: Instant, afterSubmission: UInt64) {
+            self.at = at
+            self.afterSubmission = afterSubmission
+        }
+    }
+
+    public var payload: Payload?
+    public var start: Start?
+    public var expiry: Expiry?
+    /// Of a task that has ended: parents whose ends do not hold any more.
+    public var staleParents: [TaskID]
+    /// By which the request that it comes from is known again.
+    public var binding: KeyBinding?
+
+    public init(
+        payload: Payload? = nil, start: Start? = nil, expiry: Expiry? = nil, staleParents: [TaskID] = [],
+        binding: KeyBinding? = nil
+    ) {
+        self.payload = payload
+        self.start = start
+        self.expiry = expiry
+        self.staleParents = staleParents
+        self.binding = binding
+    }
+
+    var cost: Int { 64 + (payload?.bytes.count ?? 0) + 16 * staleParents.count + (binding?.cost ?? 0) }
+}
+
+extension TaskRecord {
+    /// It expires so many milliseconds from now.
+    func expiry(after milliseconds: UInt64, at now: Instant) -> Amendment.Expiry {
+        let age = UInt64(clamping: (now - enqueuedAt).milliseconds)
+        return Amendment.Expiry(
+            at: now + .milliseconds(Int64(milliseconds)),
+            afterSubmission: min(age + milliseconds, Limits.horizonMilliseconds))
+    }
+
+    mutating func amend(_ change: Amendment) {
+        guard status != .processing else { return }
+        switch change.payload {
+        case .replaced(let bytes): spec.payload = bytes
+        case .appended(let bytes):
+            guard !spec.payload.isEmpty, spec.payload.count + bytes.count < Limits.payloadBytes else { return }
+            spec.payload[spec.payload.count - 1] = UInt8(ascii: ",")
+            spec.payload += bytes
+            spec.payload.append(UInt8(ascii: "]"))
+        case nil: break
+        }
+        guard !status.isFinal else {
+            for (place, parent) in spec.dependencies.parents.enumerated() where change.staleParents.contains(parent) {
+                parents[place] = nil
+            }
+            return
+        }
+        if change.payload != nil, let count = spec.unique?.count { spec.unique?.count = min(count + 1, 1 << 30) }
+        if let expiry = change.expiry {
+            expires = expiry.at
+            spec.expiry = expiry.afterSubmission
+        }
+        guard let start = change.start else { return }
+        if case .at(let time) = start { due = time } else { due = nil }
+        changes = min(changes + 1, 1 << 30)
+        if status != .blocked { status = due == nil ? .pending : .scheduled }
+    }
+}
+
+extension TaskOwner {
+    /// Records it, and moves the task's alarms.
+    mutating func amend(_ id: TaskID, _ change: Amendment, in index: Int) {
+        let before = ledgers[index].primary.state[id]?.expires
+        record(.amended(id, change), in: index)
+        guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
+        if let before, before != record.expires { removeAlarm(at: before, for: id, in: index) }
+        if let expires = record.expires { setAlarm(at: expires, for: id, in: index) }
+        if record.status == .scheduled, let due = record.due { setAlarm(at: due, for: id, in: index) }
+    }
+}
