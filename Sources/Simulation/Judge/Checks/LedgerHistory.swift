@@ -73,6 +73,8 @@ struct LedgerHistory {
     /// Tasks that were taken in from a ledger that is none any more: they were leased there, if at all.
     private var bequeathed: Set<TaskID> = []
     private(set) var entryCount = 0
+    /// No entry was missed: a primary that starts from a snapshot may not have those that it committed last.
+    private(set) var isWhole = true
 
     init(id: LedgerID) { self.id = id }
 
@@ -83,6 +85,7 @@ struct LedgerHistory {
 
     /// Where the history is not whole: begins anew with what is there. For ledgers whose every copy was destroyed.
     mutating func forget() {
+        isWhole = false
         entries = []
         first = .max
         tasks = [:]

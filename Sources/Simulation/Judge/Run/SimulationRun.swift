@@ -292,6 +292,7 @@ package final class SimulationRun: @unchecked Sendable {
         go(until: { register != nil }, atMost: .seconds(60))
         found(inspector.inspect())
         let ledgers = inspector.histories.sorted { $0.key < $1.key }.map(\.value)
+        guard ledgers.allSatisfy(\.isWhole) else { return }
         if let problem = register?.problem(by: ledgers) { found(Violation(.falseRegister, problem, at: world.now)) }
     }
 
