@@ -17,6 +17,7 @@ FILES = {
         INSTALLED_APPS = ["shop"]
         DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}}
         TASKS = {"default": {"BACKEND": "apus.django.Backend", "QUEUES": [], "OPTIONS": {"max_retries": 1, "retry": {"base": 0.01}}}}
+        TASKS["default"]["OUTBOX"] = "default"
     """,
     "shop/__init__.py": "",
     "shop/tasks.py": """
@@ -44,8 +45,10 @@ FILES = {
     "test_shop.py": """
         import datetime
         import time
+        import apus
         import django
         import pytest
+        from django.db import connection, transaction
         from django.tasks import TaskResultStatus
         from django.tasks.exceptions import TaskResultDoesNotExist
 
@@ -80,6 +83,29 @@ FILES = {
 
         def test_with_a_worker():
             check(lambda: time.sleep(0.02))
+
+        def test_in_a_transaction():
+            with connection.cursor() as cursor:
+                apus.create_outbox(cursor)
+            with pytest.raises(ZeroDivisionError), transaction.atomic():
+                undone = tasks.add.enqueue(1)
+                1 / 0
+            with transaction.atomic():
+                kept = tasks.add.enqueue(2, b=5)
+                with pytest.raises(ZeroDivisionError), transaction.atomic():
+                    tasks.add.enqueue(3)
+                    1 / 0
+                wrong = tasks.add.using(queue_name="no queue has this name").enqueue(4)
+            assert (tasks.add.get_result(kept.id).status, tasks.add.get_result(kept.id).args) == (TaskResultStatus.READY, [2])
+            assert apus.Relay("django:default").drain() == 1
+            end = time.monotonic() + 30
+            while not kept.is_finished and time.monotonic() < end:
+                kept.refresh()
+            assert kept.return_value == 7
+            wrong.refresh()
+            assert (wrong.status, wrong.errors[0].exception_class) == (TaskResultStatus.FAILED, apus.Refused)
+            with pytest.raises(TaskResultDoesNotExist):
+                tasks.add.get_result(undone.id)
     """,
 }
 
@@ -116,7 +142,7 @@ def test_a_project(python, node, tmp_path):
         done = subprocess.run(
             [python, "-m", "pytest", "-q", "-p", "apus.fixtures", "-p", "no:cacheprovider", "test_shop.py"], cwd=tmp_path, env=environment,
             capture_output=True, text=True, timeout=120, check=False)
-        assert "2 passed" in done.stdout, done.stdout + done.stderr + pathlib.Path(log).read_text()
+        assert "3 passed" in done.stdout, done.stdout + done.stderr + pathlib.Path(log).read_text()
     finally:
         worker.terminate()
         worker.wait(60)

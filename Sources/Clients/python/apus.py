@@ -72,17 +72,20 @@ if __name__ == "__main__":
 
 __all__ = [
     "Call", "Client", "Context", "Failure", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
-    "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
+    "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
 ]
 __version__ = "1.1.0"
 
 if typing.TYPE_CHECKING:
     # Where the folder is missing these are anything. `Unpack` is in `typing` in later versions of Python.
+    from apus.codec import use_codec as use_codec  # type: ignore[import-not-found, unused-ignore]
     from apus.loops import resume as resume  # type: ignore[import-not-found, unused-ignore]
+    from apus.outbox import create_outbox as create_outbox  # type: ignore[import-not-found, unused-ignore]
     from apus.policy import Queue as Queue  # type: ignore[import-not-found, unused-ignore]
     from apus.policy import cron as cron
     from apus.policy import every as every
     from apus.policy import exponential as exponential
+    from apus.relay import Relay as Relay  # type: ignore[import-not-found, unused-ignore]
     from apus.streams import AsyncClient as AsyncClient  # type: ignore[import-not-found, unused-ignore]
     from typing_extensions import Unpack
 
@@ -99,7 +102,7 @@ def _beside(module: str, name: str) -> typing.Any:
 
 _MODULES = {
     "AsyncClient": "streams", "_AsyncNodes": "streams", "resume": "loops", "Queue": "policy", "cron": "policy", "every": "policy",
-    "exponential": "policy"}
+    "exponential": "policy", "use_codec": "codec", "create_outbox": "outbox", "Relay": "relay"}
 
 
 def __getattr__(name: str) -> typing.Any:
@@ -143,6 +146,10 @@ _LAST_SECONDS = 2
 _OF_NODES = frozenset({"data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
 #: The member of a payload that has arguments which are as their defaults.
 _DEFAULTS = "apus:defaults"
+#: The only member of a value that a codec has encoded.
+_ENCODED = "apus:encoded"
+#: The end of the type of a problem.
+_KEY_CONFLICT = "#key-conflict"
 _LAST_TASKS = "the worker takes no more tasks, and ends within %g s; again to end at once"
 #: For how long a program that is to end at once tells a node of it.
 _LAST_WORD = 0.5
@@ -169,6 +176,13 @@ class Failure(Exception):
         self.retry_after = retry_after
 
 
+class Undecodable(Failure):
+    """A value is encoded, and this process cannot decode it. An attempt is tried again: another worker may have the codec."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, type="undecodable")
+
+
 class Stopped(Exception):
     """Nobody waits for the attempt any more: raised by `Context.check`."""
 
@@ -182,6 +196,8 @@ class Refused(Exception):
         errors = "; ".join(text for text in told if text not in detail)
         if f"{problem.get('type')}".endswith("#unknown-task-type") and "Apus-Declared" not in detail:
             detail += ". These nodes take a new type once a worker has asked for it: start one first"
+        if f"{problem.get('type')}".endswith(_KEY_CONFLICT) and type(_codec) is not _NoCodec:
+            detail += ". A repeat is the same request only if the codec makes the same bytes each time"
         super().__init__(detail + (f" ({errors})" if errors else ""))
         self.status = status
         self.problem = problem
@@ -266,7 +282,7 @@ class Context:
         """What the tasks returned that this one has waited for, in the order of its `depends_on`; None for one that has not completed."""
         return [
             self._client.result(parent["id"]) if self._client and parent["result_bytes"] and "result" not in parent
-            else parent.get("result") for parent in self.parents]
+            else _codec.whole(parent.get("result"), "result of a parent") for parent in self.parents]
 
     def progress(self, fraction: float, note: str | None = None) -> None:
         """Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails: as often as you like."""
@@ -283,10 +299,16 @@ class Context:
             raise RuntimeError("apus.resume needs the checkpoint: what is to be kept beside the row goes into a dict, as in apus.resume(rows, sums)")
         self._save(checkpoint)
 
-    def _save(self, checkpoint: typing.Any) -> None:
+    def _written(self, checkpoint: typing.Any) -> typing.Any:
+        """As nodes get it."""
+        checkpoint = _codec.write(self.task_type, checkpoint, "checkpoint")
         size = len(_json(checkpoint, "checkpoint"))
         if size > _CHECKPOINT_BYTES:
             raise ValueError(f"a checkpoint may have {_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
+        return checkpoint
+
+    def _save(self, checkpoint: typing.Any) -> None:
+        checkpoint = self._written(checkpoint)
         if self._lease and not self._lease.save(checkpoint):
             self._end("lost")
             self.check()
@@ -565,6 +587,47 @@ def _failure(
         else:
             failure["retry_after"] = min(max(rest, 0), _LONGEST_REST)
     return failure
+
+
+def _is_encoded(value: typing.Any) -> bool:
+    return isinstance(value, dict) and len(value) == 1 and _ENCODED in value
+
+
+class _NoCodec:
+    """Leaves values as they are, until `use_codec` puts another one in its place."""
+
+    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+        """A payload, result or checkpoint as nodes get it."""
+        return value
+
+    def write_tasks(self, body: A, path: str = "/api/tasks") -> A:
+        """The same of all payloads in a request."""
+        return body
+
+    def read(self, value: typing.Any) -> typing.Any:
+        """Decodes what is encoded in a value, at any depth. What cannot be decoded stays."""
+        return value
+
+    def whole(self, value: typing.Any, place: str) -> typing.Any:
+        """Raises `Undecodable` if `read` has left something."""
+        if _is_encoded(value):
+            raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
+        return value
+
+    def opened(self, value: typing.Any, place: str) -> typing.Any:
+        return self.whole(self.read(value), place)
+
+    def open(self, context: Context) -> None:
+        """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
+        object.__setattr__(context, "checkpoint", self.opened(context.checkpoint, "checkpoint"))
+        object.__setattr__(context, "parents", self.read(context.parents))
+
+    def told(self, reason: object) -> str:
+        """What nodes may hear of a reason that quotes a value."""
+        return f"{reason}"
+
+
+_codec = _NoCodec()
 
 
 # Values
@@ -1143,6 +1206,7 @@ class Definition:
         `apus.current` is `context` meanwhile, and the hooks of `around` are around it. Of a chunk the payload is a list, and so is the
         result: an exception in it is how one of the tasks has failed.
         """
+        _codec.open(context)
         if self.is_async:
             return self._run_async(task["payload"], context)
         with _attempt(context), self.around.enter():
@@ -1164,9 +1228,9 @@ class Definition:
 
     def _prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], _Told]:
         """What the function is called with, and what makes JSON of its result."""
-        names = list(self.parameters)
+        names, payload = list(self.parameters), _codec.opened(payload, "payload")
         if self.has_payload:
-            return [self._back(names[0], payload, "payload"), context][:len(names)] if names else [], {}, lambda result: result
+            return [self._back(names[0], payload, "payload"), context][:len(names)] if names else [], {}, self._told
         # A schedule says nothing.
         payload = {} if payload is None else payload
         if not isinstance(payload, dict):
@@ -1191,9 +1255,11 @@ class Definition:
     def _told(self, result: typing.Any) -> typing.Any:
         try:
             # What a function returns that is to return nothing is no reason to do its work again.
-            return None if self.result.forms == {"null"} else self.result.out(result, "result")
+            return None if self.result.forms == {"null"} else _codec.write(self.name, self.result.out(result, "result"), "result")
         except _Misfit as error:
             raise _invalid(error, "invalid_result") from None
+        except _NoJSON as error:
+            raise _invalid(error, "result_not_json") from None
 
 
 _Told = collections.abc.Callable[[typing.Any], typing.Any]
@@ -1201,7 +1267,7 @@ _payload_alone = inspect.signature(lambda payload=None: None)
 
 
 def _invalid(reason: object, type: str = "invalid_payload") -> Failure:
-    return Failure(f"{reason}", type=type, retryable=False)
+    return Failure(_codec.told(reason), type=type, retryable=False)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -1274,6 +1340,13 @@ class Task(typing.Generic[P, C, S, R]):
 
     async def asubmit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
         return typing.cast("TaskHandle[R]", await _client(__getattr__("AsyncClient")).submit_call(self.call(*arguments, **named)))
+
+    def submit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
+        """Has a worker call the function if the cursor's transaction commits. See `Client.submit_in`."""
+        return str(_beside("outbox", "add")(cursor, self.call(*arguments, **named).body))
+
+    async def asubmit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
+        return str(await _beside("outbox", "add_async")(cursor, self.call(*arguments, **named).body))
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, C, S, R]:
         """The same function, whose submissions say this, too."""
@@ -1364,7 +1437,7 @@ class Registry:
             self.handlers.update(dict.fromkeys(served_types, function))
         if isinstance(function, types.FunctionType):
             made: Task[..., typing.Any, ..., typing.Any] = Task(definition, policy)
-            for member in ("definition", "call", "submit", "asubmit", "with_options", "handle"):
+            for member in ("definition", "call", "submit", "asubmit", "submit_in", "asubmit_in", "with_options", "handle"):
                 setattr(function, member, getattr(made, member))
         return function
 
@@ -1672,7 +1745,7 @@ class _Steps:
 
     async def _ask(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
         answer = self._nodes.ask(method, path, body, timeout=self.timeout, **options)
-        return await answer if inspect.isawaitable(answer) else answer
+        return _codec.read(await answer if inspect.isawaitable(answer) else answer)
 
     async def _rest(self, seconds: float) -> None:
         rest = self._nodes.rest(seconds)
@@ -1680,7 +1753,8 @@ class _Steps:
             await rest
 
     def _keyed(self, body: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """With a key, so that a request can be repeated whose answer is lost."""
+        """With a key, so that a request can be repeated whose answer is lost. It is encoded once, so each repeat has the same bytes."""
+        body = _codec.write_tasks(body)
         if "idempotency_key" in body:
             return body
         # As long as the request may be repeated, at least.
@@ -1749,7 +1823,7 @@ class _Steps:
                 raise TaskFailed(task)
             size = task.get("result_bytes") or 0
             if task["result"] is not None or size <= len("null"):
-                return task["result"]
+                return _codec.whole(task["result"], "result")
             if not task.get("result_holders"):
                 raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"nobody has its result of {size} bytes any more"}})
             if time.monotonic() >= deadline:
@@ -1758,7 +1832,7 @@ class _Steps:
 
     async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
         """Everything else that nodes can do: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
-        return await self._ask(method, path, body)
+        return await self._ask(method, path, _codec.write_tasks(body, path))
 
     async def cancel(self, id: str) -> None:
         """Has a task end without a result. One that runs is told to stop."""
@@ -1811,6 +1885,13 @@ class Client:
     call = _waiting(_Steps.call)
     cancel = _waiting(_Steps.cancel)
     _ended = _waiting(_Steps.ended)
+
+    def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        """Submits a task if the transaction of a cursor commits, and else not. Returns the task's idempotency key.
+
+        No node is asked: the task is a row of the table `apus_outbox`, until a `Relay` has sent it.
+        """
+        return str(_beside("outbox", "add")(cursor, {"task_type": task_type, "payload": payload} | _options(options)))
 
 
 @functools.cache
@@ -2658,8 +2739,8 @@ class Worker(Registry, _Owned):
         result = definition.run(task, self._context(task))
         result = asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
         if definition.chunk:
-            return [end if isinstance(end, BaseException) else json.loads(_json(end, "result")) for end in result]
-        return json.loads(_json(result, "result"))
+            return [end if isinstance(end, BaseException) else _codec.read(json.loads(_json(end, "result"))) for end in result]
+        return _codec.read(json.loads(_json(result, "result")))
 
 
 async def _awaited(result: collections.abc.Awaitable[typing.Any]) -> typing.Any:

@@ -7,7 +7,7 @@ import os
 import re
 import sys
 
-from apus import check, declare
+from apus import check, declare, relay
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -17,6 +17,7 @@ def main(arguments: list[str] | None = None) -> int:
     _add_worker(commands.add_parser("worker", help="run tasks, each in a process that can be ended", formatter_class=argparse.RawTextHelpFormatter))
     declare.add(commands.add_parser("declare", help="tell the cluster what the code says of its types, queues and schedules"))
     check.add(commands.add_parser("check", help="import the modules, and show what the code says; runs nothing"))
+    relay.add(commands.add_parser("relay", help="submit the tasks that transactions have written into an outbox"))
     options = parser.parse_args(arguments)
     run = options.run
     code: int = run(options)

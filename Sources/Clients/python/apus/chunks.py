@@ -44,12 +44,13 @@ class Chunks(apus.Definition):
         results: list[typing.Any] = []
         for payload in payloads:
             try:
-                rows.append(self._back(name, payload, f"{self.name}({name})"))
+                rows.append(self._back(name, apus._codec.opened(payload, "payload"), f"{self.name}({name})"))
                 results.append(None)
             except apus.Failure as error:
                 results.append(error)
         if not rows:
-            raise results[0]
+            # One failure ends them all. None is to fail for good that another worker can decode.
+            raise max(results, key=operator.attrgetter("retryable"))
 
         def told(given: typing.Any) -> list[typing.Any]:
             if given is not None and (not isinstance(given, (list, tuple)) or len(given) != len(rows)):

@@ -5,6 +5,8 @@
 `OPTIONS` are fields of `POST /api/tasks`. The nodes are those of APUS_URL. This runs the functions of each module `tasks` of the project:
 
     DJANGO_SETTINGS_MODULE=shop.settings python -m apus worker apus.django_tasks
+
+With `"OUTBOX": "default"` beside `OPTIONS`, a task that is enqueued in a transaction of that database is a part of the transaction.
 """
 
 from __future__ import annotations
@@ -12,10 +14,13 @@ from __future__ import annotations
 import datetime
 import hashlib
 import inspect
+import json
 import typing
+import urllib.parse
 
 import apus
-from django.db import close_old_connections
+from apus import outbox
+from django.db import close_old_connections, connections
 from django.tasks import TaskContext, TaskResult, TaskResultStatus
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TaskError
@@ -26,6 +31,8 @@ from django.utils.module_loading import import_string
 
 _STATUSES = {"completed": "SUCCESSFUL", "processing": "RUNNING"} | dict.fromkeys(("failed", "cancelled", "expired"), "FAILED")
 _NAME_BYTES = 63
+#: Before the idempotency key, in the id of a result whose task goes through the outbox.
+_BY_KEY = "outbox-"
 
 
 def _type_of(task: typing.Any) -> str:
@@ -43,6 +50,11 @@ def _traceback(message: str) -> str:
 class Backend(BaseTaskBackend):  # type: ignore[misc]
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
 
+    def __init__(self, alias: str, params: dict[str, typing.Any]) -> None:
+        super().__init__(alias, params)
+        #: The alias of the database that has the outbox.
+        self.outbox: str | None = params.get("OUTBOX")
+
     def validate_task(self, task: typing.Any) -> None:
         """Django calls this for each function that has `@task`: from then on a worker runs it."""
         super().validate_task(task)
@@ -58,18 +70,44 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         if task.run_after:
             options["run_at"] = task.run_after
         call = apus._default.definition(_type_of(task)).call(options, (payload,), {})
-        (handle,) = apus.submit_many([call])
+        if self.outbox and not connections[self.outbox].get_autocommit():
+            with connections[self.outbox].cursor() as cursor:
+                id = _BY_KEY + outbox.add(cursor, call.body)
+        else:
+            id = apus.submit_many([call])[0].id
         now = datetime.datetime.now(datetime.timezone.utc).isoformat()
-        result = self._result(task, payload, {"id": handle.id, "status": "pending", "created_at": now})
+        result = self._result(task, payload, {"id": id, "status": "pending", "created_at": now})
         task_enqueued.send(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> typing.Any:
         try:
-            told = apus.Client().task(result_id)
+            told = self._by_key(result_id) if self.outbox and result_id.startswith(_BY_KEY) else apus.Client().task(result_id)
             return self._result(import_string(told["payload"]["task"]), told["payload"], told)
         except (apus.Refused, KeyError, TypeError):
             raise TaskResultDoesNotExist(result_id) from None
+
+    def _by_key(self, result_id: str) -> dict[str, typing.Any]:
+        """The table is asked first: a row is deleted only once its task is there. Raises `KeyError` if neither has it."""
+        key = result_id.removeprefix(_BY_KEY)
+        with connections[self.outbox].cursor() as cursor:
+            cursor.execute("SELECT task, is_refused, problem FROM apus_outbox WHERE key = %s", [key])
+            row = cursor.fetchone()
+        if row:
+            error = {"type": "apus.Refused", "message": row[2]} if row[1] else None
+            payload = apus._codec.opened(json.loads(row[0])["payload"], "payload")
+            return {"id": result_id, "status": "failed" if error else "pending", "payload": payload, "error": error}
+        client, query = apus.Client(), {"text": key}
+        while True:
+            page = client.call("GET", f"/api/tasks?{urllib.parse.urlencode(query)}")
+            for found in page["tasks"]:
+                if (told := client.task(found["id"])).get("idempotency_key") == key:
+                    return told | {"id": result_id}
+            if not page.get("next_cursor"):
+                if page.get("missing"):
+                    raise apus.Unavailable(f"these nodes do not answer, and may have the task: {page['missing']}")
+                raise KeyError(key)
+            query["cursor"] = page["next_cursor"]
 
     def _result(self, task: typing.Any, payload: dict[str, typing.Any], told: dict[str, typing.Any]) -> typing.Any:
         """`told`: the task as the cluster tells it."""

@@ -97,7 +97,7 @@ class _Place:
         self.context.check()
         if self.context._lease and time.monotonic() > self.due:
             self.due = time.monotonic() + apus._LOOK / 5
-            self.context._lease.keep(self.checkpoint())
+            self.context._lease.keep(self.context._written(self.checkpoint()))
 
     def checkpoint(self) -> dict[str, typing.Any]:
         """A copy: the loop goes on while it is told."""

@@ -25,6 +25,9 @@ class AsyncClient(apus._Steps):
         apus._Steps.__init__(made, nodes)
         return made
 
+    async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        return str(await apus._beside("outbox", "add_async")(cursor, {"task_type": task_type, "payload": payload} | apus._options(options)))
+
 
 async def _closing(idle: list[tuple[apus._Address, asyncio.StreamReader, asyncio.StreamWriter]]) -> collections.abc.AsyncIterator[None]:
     """Closes connections when their loop ends: it ends its generators then."""

@@ -101,7 +101,7 @@ class Cluster:
     @property
     def tasks(self) -> list[JSON]:
         """All that came, in their order, as `GET /api/tasks/ID` tells them."""
-        return [json.loads(dumped(task.document())) for task in self._tasks]
+        return [apus._codec.read(json.loads(dumped(task.document()))) for task in self._tasks]
 
     @property
     def failures(self) -> list[Failure]:
@@ -117,7 +117,7 @@ class Cluster:
         """What was submitted of a function: calls that are equal to `resize.call(...)`. Of a type that is named: payloads."""
         definition = getattr(task, "definition", None)
         names = (definition.name, *definition.former) if definition else (task,)
-        payloads = [json.loads(known.spec.payload) for known in self._tasks if known.spec.task_type in names]
+        payloads = [apus._codec.read(json.loads(known.spec.payload)) for known in self._tasks if known.spec.task_type in names]
         return [apus.Call(definition, payload) for payload in payloads] if definition else payloads
 
     @property

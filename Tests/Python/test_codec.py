@@ -1,0 +1,219 @@
+"""Payloads, results and checkpoints that nodes cannot read."""
+
+import base64
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import textwrap
+import zlib
+
+import pytest
+from conftest import LIBRARY, Node, Program, free_port, until
+
+sys.path.insert(0, str(LIBRARY.parent))
+import apus
+import apus.testing
+
+SHOP = """
+    import sqlite3, sys
+    import apus
+    from cryptography.fernet import Fernet
+
+    # It makes other bytes each time.
+    cipher = Fernet(b"YXB1cy10ZXN0LWtleS1vZi0zMi1ieXRlcy0wMTIzNDU=")
+    apus.use_codec(cipher.encrypt, cipher.decrypt, types=["pay.*"])
+
+    @apus.task(task_type="pay.charge", retry=apus.exponential(0.01))
+    def charge(card: str, times: int = 1) -> str:
+        if not apus.current.checkpoint:
+            apus.current.save({"card": card})
+            raise OSError("the bank is away")
+        return apus.current.checkpoint["card"] * times
+
+    @apus.task(task_type="pay.many", chunk=2, within=0.05)
+    def many(cards: list[str]) -> list[str]:
+        return [card + "!" for card in cards]
+
+    @apus.task("pay.raw")
+    async def raw(payload, context):
+        return [payload, context.results()]
+
+    @apus.task("open")
+    def plain(payload):
+        return payload
+
+    if sys.argv[1:] == ["client"]:
+        client = apus.Client()
+        large, chunk = charge.submit("sesame", 20_000), apus.submit_many([many.call("sesame 1"), many.call("sesame 2")])
+        with sqlite3.connect("shop.db") as db:
+            apus.create_outbox(db)
+            key = charge.submit_in(db, "sesame")
+        assert b"sesame" not in open("shop.db", "rb").read() and apus.Relay("sqlite:shop.db").drain() == 0
+        assert large.result() == "sesame" * 20_000 and [one.result() for one in chunk] == ["sesame 1!", "sesame 2!"]
+        (relayed,) = client.call("GET", f"/api/tasks?text={key}")["tasks"]
+        assert client.result(relayed["id"]) == "sesame"
+        last = client.submit("pay.raw", "sesame", depends_on=[large, chunk[0]])
+        assert client.result(last) == ["sesame", ["sesame" * 20_000, "sesame 1!"]] and client.task(last)["payload"] == "sesame"
+
+        step = {"task_type": "pay.raw", "payload": "sesame"}
+        flow = client.call("POST", "/api/workflows", {
+            "chain": [step | {"compensate": step}, {"type": "pay.raw", "data": "sesame"}], "gather": {"task_type": "gather"}, "always": step})
+        gathered = next(task["id"] for task in flow["tasks"] if client.task(task["id"])["task_type"] == "gather")
+        assert client.result(gathered)["parents"][0]["result"] == ["sesame", [["sesame", []]]]
+        client.call("PUT", "/api/schedules/pay", {"interval": 3600, "task": step})
+        assert client.task(client.submit("pay.charge", {"card": ["sesame"]}), wait=30)["error"]["type"] == "invalid_payload"
+        print("last", client.submit("open", "everybody reads this"))
+    """
+
+
+@pytest.fixture
+def redis(tmp_path_factory):
+    """Its address, and the folder in which it notes each write."""
+    folder = tmp_path_factory.mktemp("redis")
+    for _ in range(5):
+        port = free_port()
+        server = subprocess.Popen(
+            ["redis-server", "--bind", "127.0.0.1", "--port", f"{port}", "--dir", folder, "--appendonly", "yes", "--logfile", "log"])
+        try:
+            until(lambda server=server: server.poll() is not None or b"Ready to accept" in content(folder), "Redis is ready")
+            if server.poll() is None:
+                yield f"redis://127.0.0.1:{port}", folder
+                return
+        finally:
+            server.kill()
+            server.wait()
+    raise AssertionError(content(folder))
+
+
+def content(folder):
+    parts = []
+    for file in folder.rglob("*"):
+        with contextlib.suppress(OSError):
+            parts.append(file.read_bytes())
+    return b"".join(parts)
+
+
+def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("APUS_REGISTRY", redis[0])
+    with contextlib.ExitStack() as ends:
+        node = Node(tmp_path_factory.mktemp("node"))
+        ends.callback(node.end)
+        monkeypatch.setenv("APUS_URL", node.url)
+        folder = tmp_path_factory.mktemp("worker")
+        (folder / "shop.py").write_text(textwrap.dedent(SHOP))
+        worker = Program(folder, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1", beside=True)
+        ends.callback(worker.kill)
+        until(lambda: {"open", "pay.raw"} <= {each["name"] for each in node.ask("GET", "/api/task-types")["task_types"]}, "the worker has asked")
+        client = Program(tmp_path_factory.mktemp("client"), SHOP, "client", beside=True)
+        ends.callback(client.kill)
+        assert client.code() == 0, client.output + worker.output
+        assert node.ended(client.says("last").split()[1])["result"] == "everybody reads this"
+        for place in (node.folder, redis[1]):
+            # What is not encoded is found there, so the search can find something.
+            written = until(lambda place=place: b"everybody reads this" in (written := content(place)) and written, f"{place} has the last task")
+            assert b"apus:encoded" in written and b"sesame" not in written
+        assert "must be str, got ['sesame']" in worker.output
+
+
+@pytest.fixture
+def shop(monkeypatch):
+    """Functions in a cluster in memory. The codec that a test sets ends with it."""
+    monkeypatch.setattr(apus, "_codec", apus._NoCodec())
+    with apus.testing.Cluster() as cluster:
+        yield cluster
+
+
+def stored(cluster, id):
+    """A task as nodes have it."""
+    return cluster.client._steps._nodes.ask("GET", f"/api/tasks/{id}")
+
+
+def test_the_form_is_one_that_other_languages_can_read_and_tests_see_plain_values(shop):
+    @shop.task
+    def double(number: int) -> int:
+        return 2 * number
+
+    before = double.submit(1)
+    apus.use_codec(zlib.compress, zlib.decompress)
+    after = double.submit(2)
+    assert (before.result(), after.result(), shop.client.result(shop.client.submit("echo", 3))) == (2, 4, 3)
+    assert [json.loads(zlib.decompress(base64.b64decode(stored(shop, after.id)[name]["apus:encoded"]))) for name in ("payload", "result")] == [
+        {"number": 2}, 4]
+    assert stored(shop, shop.tasks[2]["id"])["payload"] == 3
+    assert shop.submitted(double) == [double.call(1), double.call(2)] and shop.tasks[1]["result"] == 4
+
+
+@pytest.mark.parametrize("has_another", [False, True])
+def test_a_worker_that_cannot_decode_leaves_the_task_to_another(shop, has_another):
+    @shop.task(chunk=2, retry=apus.exponential(60))
+    def shout(words: list[str]) -> list[str]:
+        return [word.upper() for word in words]
+
+    @shop.task("after")
+    def after(_, context):
+        return "not asked"
+
+    plain = shout.submit("plain")
+    apus.use_codec(zlib.compress, zlib.decompress)
+    right, encoded = apus._codec, shout.submit("encoded")
+    apus._codec = apus._NoCodec()
+    if has_another:
+        apus.use_codec(base64.b16encode, base64.b16decode)
+    wrong = apus._codec
+    assert plain.result() == "PLAIN" and encoded.status() == "scheduled"
+    assert [failure.type for failure in shop.failures] == ["undecodable"]
+    apus._codec = right
+    shop.advance(minutes=2)
+    assert encoded.result() == "ENCODED"
+    apus._codec = wrong
+    with pytest.raises(apus.Undecodable, match="another codec or key" if has_another else "no codec"):
+        encoded.result()
+    assert shop.client.result(shop.client.submit("after", depends_on=[encoded])) == "not asked"
+
+
+def test_long_loops_and_the_limit_of_checkpoints_count_encoded_bytes(shop, monkeypatch):
+    monkeypatch.setattr(apus, "_LOOK", -1)
+    apus.use_codec(bytes, bytes)
+    seen = []
+
+    @shop.task(retry=apus.exponential(1))
+    def add_up() -> int:
+        sums = {"all": 0}
+        for number in apus.resume(range(5), sums):
+            if (number, apus.current.attempt) == (3, 1):
+                seen.append(json.loads(shop._ledger.tasks[apus.current.id].checkpoint))
+                raise OSError("the disk is away")
+            seen.append(number)
+            sums["all"] += number
+        return sums["all"]
+
+    @shop.task(max_retries=0)
+    def save(size: int) -> None:
+        apus.current.save("x" * size)
+
+    task = add_up.submit()
+    shop.advance(minutes=1)
+    assert task.result() == 10 and list(seen.pop(3)) == ["apus:encoded"] and seen == [0, 1, 2, 3, 4]
+    assert (save.submit(3055).wait(), save.submit(3056).wait()) == ("completed", "failed")
+
+
+def test_a_key_of_the_user_takes_a_codec_that_repeats_itself(shop):
+    shop.task("pay")(lambda payload: None)
+    apus.use_codec(zlib.compress, zlib.decompress)
+    assert shop.client.submit("pay", 7, idempotency_key="a") == shop.client.submit("pay", 7, idempotency_key="a")
+    apus.use_codec(lambda text: os.urandom(16) + text, lambda data: data[16:])
+    shop.client.submit("pay", 7, idempotency_key="b")
+    with pytest.raises(apus.Refused, match="the same bytes each time"):
+        shop.client.submit("pay", 7, idempotency_key="b")
+
+
+def test_functions_that_do_not_fit_are_refused_at_once(shop):
+    with pytest.raises(ValueError, match="decode must undo encode"):
+        apus.use_codec(zlib.compress, bytes)
+    with pytest.raises(TypeError, match="encode must return bytes, got str"):
+        apus.use_codec(bytes.hex, bytes.fromhex)
+    with pytest.raises(TypeError, match="two functions"):
+        apus.use_codec("zlib", None)
+    assert type(apus._codec) is apus._NoCodec

@@ -1,0 +1,391 @@
+"""Submissions in a transaction, with a real PostgreSQL, SQLite and a real node.
+
+`APUS_TEST_TRANSACTIONS=10000` makes the test with kills larger.
+"""
+
+import asyncio
+import collections
+import contextlib
+import itertools
+import json
+import os
+import random
+import signal
+import sqlite3
+import subprocess
+import sys
+import uuid
+
+import psycopg
+import psycopg2
+import pytest
+from conftest import LIBRARY, Node, Program, until
+from postgres import Postgres
+
+sys.path.insert(0, str(LIBRARY.parent))
+import apus
+
+#: Tasks that stay where tests can count them.
+LATER = {"delay": 3600}
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    with Postgres() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """One of its own, since tasks and their types stay."""
+    made = Node(tmp_path_factory.mktemp("node"))
+    yield made
+    made.end()
+
+
+class Shop:
+    """A database with an outbox, and a queue of its own."""
+
+    def __init__(self, connect, address, node):
+        self.connect, self.address, self.node = connect, address, node
+        self.queue = f"q{uuid.uuid4().hex}"
+        self.client = apus.Client(node.url)
+        self.relay = apus.Relay(connect, node.url, interval=0.01)
+        with self.transaction() as cursor:
+            apus.create_outbox(cursor)
+            apus.create_outbox(cursor)
+
+    @contextlib.contextmanager
+    def transaction(self):
+        with contextlib.closing(self.connect()) as connection:
+            yield connection.cursor()
+            connection.commit()
+
+    def add(self, cursor, payload, **options):
+        return self.client.submit_in(cursor, "outbox.invoice", payload, **{"queue": self.queue, **LATER, **options})
+
+    def sql(self, statement):
+        with self.transaction() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchall() if cursor.description else None
+
+    def payloads(self, queue=None):
+        return [self.node.task(task["id"])["payload"] for task in listed(self.node, queue or self.queue)]
+
+
+def listed(node, queue):
+    """In the order of their ids, which one node gives out in the order of acceptance."""
+    tasks, cursor = [], ""
+    while cursor is not None:
+        page = node.ask("GET", f"/api/tasks?queue={queue}&limit=1000" + (f"&cursor={cursor}" if cursor else ""))
+        tasks, cursor = tasks + page["tasks"], page["next_cursor"]
+    return sorted(tasks, key=lambda task: task["id"])
+
+
+@pytest.fixture
+def shop(request, node, tmp_path):
+    driver = getattr(request, "param", "psycopg")
+    if driver == "sqlite3":
+        return Shop(lambda: sqlite3.connect(tmp_path / "shop.db", timeout=30), f"sqlite:{tmp_path}/shop.db", node)
+    address = request.getfixturevalue("postgres").database()
+    return Shop(lambda: {"psycopg": psycopg, "psycopg2": psycopg2}[driver].connect(address), address, node)
+
+
+each_driver = pytest.mark.parametrize("shop", ["psycopg", "psycopg2", "sqlite3"], indirect=True)
+
+
+def command(*arguments, **environment):
+    done = subprocess.run(
+        [sys.executable, "-B", "-m", "apus", "relay", *arguments], env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}"} | environment,
+        capture_output=True, text=True, timeout=60, check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+@each_driver
+def test_a_commit_makes_a_task_and_a_rollback_none(shop):
+    @apus.Registry().task(queue=shop.queue, ordering_key=lambda cursor: cursor, **LATER)
+    def typed(cursor: str) -> None: ...
+
+    odd = "100 % ? %s '\0 \N{SNOWMAN}"
+    with shop.transaction() as cursor:
+        key = shop.add(cursor, odd)
+        typed.submit_in(cursor, cursor="ann")
+    with pytest.raises(ZeroDivisionError), shop.transaction() as cursor:
+        shop.add(cursor, "undone")
+        raise ZeroDivisionError
+    assert shop.payloads() == []
+    assert apus.Relay(shop.address, shop.node.url).retry() == 0
+    assert shop.relay.drain() == 0
+    tasks = {task["task_type"]: shop.node.task(task["id"]) for task in listed(shop.node, shop.queue)}
+    assert len(shop.payloads()) == 2
+    assert (tasks["outbox.invoice"]["payload"], tasks["outbox.invoice"]["idempotency_key"]) == (odd, key)
+    assert (tasks["typed"]["payload"], tasks["typed"]["ordering_key"]) == ({"cursor": "ann"}, "ann")
+
+
+def test_a_transaction_that_commits_late_is_not_passed_over(shop):
+    with shop.transaction() as slow:
+        shop.add(slow, "slow")
+        with shop.transaction() as quick:
+            shop.add(quick, "quick")
+        assert shop.relay.drain() == 0 and shop.payloads() == ["quick"]
+    assert shop.relay.drain() == 0 and shop.payloads() == ["quick", "slow"]
+
+
+def test_an_async_cursor_is_awaited_or_refused(shop):
+    @apus.Registry().task(queue=shop.queue, **LATER)
+    def awaited(order: int) -> None: ...
+
+    async def order():
+        async with await psycopg.AsyncConnection.connect(shop.address) as connection:
+            await awaited.asubmit_in(connection.cursor(), 7)
+            await apus.AsyncClient(shop.node.url).submit_in(connection, "outbox.invoice", 8, queue=shop.queue, **LATER)
+            with pytest.raises(TypeError, match="asubmit_in"):
+                awaited.submit_in(connection.cursor(), 9)
+
+    asyncio.run(order())
+    assert shop.relay.drain() == 0 and sorted(shop.payloads(), key=json.dumps) == [8, {"order": 7}]
+
+
+@pytest.mark.parametrize("shop", ["sqlite3"], indirect=True)
+def test_what_no_node_would_take_is_refused_in_the_transaction(shop):
+    with shop.transaction() as cursor:
+        # More than one turn of a relay takes.
+        for _ in range(5):
+            shop.add(cursor, "x" * ((1 << 20) - 2))
+        with pytest.raises(apus.Refused, match="1048576 bytes as JSON, this one has 1048577"):
+            shop.add(cursor, "x" * ((1 << 20) - 1))
+        with pytest.raises(apus.Refused, match="payload.when is of type object"):
+            shop.add(cursor, {"when": object()})
+        with pytest.raises(TypeError, match="ordering_key must be a text"):
+            shop.add(cursor, 1, ordering_key=7)
+        with pytest.raises(TypeError, match="takes a cursor"):
+            shop.client.submit_in("outbox.invoice", "forgotten")
+    assert shop.relay.drain() == 0 and len(listed(shop.node, shop.queue)) == 5
+
+
+@each_driver
+def test_refused_rows_stay_and_hold_up_nobody(shop):
+    with shop.transaction() as cursor:
+        shop.add(cursor, 1, ordering_key="ann", priority=11)
+        shop.add(cursor, 2, ordering_key="ann")
+        # A node refuses the whole request for each of these: by its header, and by its JSON.
+        shop.client.submit_in(cursor, "t" * 64)
+        for task in ('{"task_type": "noop", "payload": NaN}', "no JSON", "[]", '{"task_type": "noop", "ordering_key": "ann"}'):
+            cursor.execute(f"INSERT INTO apus_outbox (task) VALUES ('{task}')")
+        # As a program in another language writes it.
+        cursor.execute(f"""INSERT INTO apus_outbox (task) VALUES (' {{"task_type": "noop", "queue": "{shop.queue}", "payload": 3}}')""")
+        shop.add(cursor, 4, idempotency_key=shop.queue)
+        shop.add(cursor, 4, idempotency_key=shop.queue)
+    assert shop.relay.drain() == 6 and sorted(shop.payloads()) == [2, 3, 4]
+    with shop.transaction() as cursor:
+        shop.add(cursor, 5, idempotency_key=shop.queue)
+    assert shop.relay.drain() == 7
+    problems = [problem for (problem,) in shop.sql("SELECT problem FROM apus_outbox WHERE is_refused AND tries = 1 ORDER BY id")]
+    words = ["/priority", "Apus-Declared", "not a value", "JSON object", "JSON object", "column", "another request"]
+    assert len(problems) == 7 and all(word in problem for word, problem in zip(words, problems)), problems
+
+    shop.sql("""UPDATE apus_outbox SET task = replace(task, '"priority":11', '"priority":10')""")
+    assert shop.relay.retry() == 7
+    assert shop.relay.drain() == 6 and sorted(shop.payloads()) == [1, 2, 3, 4]
+
+
+@each_driver
+def test_a_row_without_room_holds_up_its_key_alone(shop):
+    full = f"{shop.queue}.full"
+    shop.node.ask("PATCH", f"/api/queues/{full}", {"max_length": 1})
+    shop.client.submit("noop", 0, queue=full, **LATER)
+    with shop.transaction() as cursor:
+        shop.add(cursor, "ann 1", ordering_key="ann", queue=full)
+        shop.add(cursor, "ann 2", ordering_key="ann")
+        shop.add(cursor, "bob", ordering_key="bob")
+    assert shop.relay.drain() == 2 and shop.payloads() == ["bob"]
+    assert not shop.sql("SELECT id FROM apus_outbox WHERE is_refused")
+    shop.node.ask("PATCH", f"/api/queues/{full}", {"max_length": None})
+    with shop.relay.running():
+        until(lambda: not shop.sql("SELECT id FROM apus_outbox"), "all rows are sent")
+    assert (shop.payloads(full), shop.payloads()) == ([0, "ann 1"], ["bob", "ann 2"])
+
+
+def test_a_key_with_many_rows_lets_others_pass(shop, monkeypatch):
+    monkeypatch.setattr("apus.relay._ROWS_AT_ONCE", 5)
+    monkeypatch.setattr("apus.relay._TURN", 0)
+    with shop.transaction() as cursor:
+        for number in range(12):
+            shop.add(cursor, number, ordering_key="ann")
+        shop.add(cursor, "bob")
+    assert shop.relay.drain() == 0 and shop.payloads() == [0, "bob", *range(1, 12)]
+
+
+def test_a_row_that_is_sent_again_makes_no_second_task_whatever_the_token(shop):
+    with shop.transaction() as cursor:
+        shop.add(cursor, 1)
+        cursor.execute("CREATE TABLE copy AS SELECT key, task FROM apus_outbox")
+    token = shop.node.ask("POST", f"/api/tokens/{shop.queue}", {"scopes": ["submit"], "queues": [shop.queue]})["token"]
+    narrow = apus.Relay(shop.connect, shop.node.url, token=token, key_window=60)
+    for relay in (shop.relay, shop.relay, narrow):
+        assert relay.drain() == 0 and shop.payloads() == [1]
+        shop.sql("INSERT INTO apus_outbox (key, task) SELECT * FROM copy")
+
+    # A token that may not do it, or is revoked, is no fault of a row.
+    with shop.transaction() as cursor:
+        shop.add(cursor, 2, queue=f"{shop.queue}.other")
+    assert narrow.drain() == 1
+    shop.node.ask("POST", f"/api/tokens/{shop.queue}.other", {"scopes": ["watch"]})
+    shop.node.ask("DELETE", f"/api/tokens/{shop.queue}")
+    assert not shop.sql("SELECT id FROM apus_outbox WHERE is_refused")
+    narrow.retry()
+    with pytest.raises(apus.Refused, match="revoked"):
+        narrow.drain()
+    assert shop.relay.drain() == 0 and shop.payloads(f"{shop.queue}.other") == [2]
+
+
+@pytest.mark.parametrize("shop", ["psycopg2", "sqlite3"], indirect=True)
+def test_relays_side_by_side_keep_the_order_of_each_key(shop):
+    with contextlib.ExitStack() as relays:
+        for _ in range(3):
+            relays.enter_context(apus.Relay(shop.connect, shop.node.url, interval=0.005).running())
+        for first in range(0, 90, 9):
+            with shop.transaction() as cursor:
+                for number in range(first, first + 9):
+                    shop.add(cursor, number, ordering_key=f"{number % 3}")
+        until(lambda: not shop.sql("SELECT id FROM apus_outbox"), "all rows are sent")
+    assert sorted(shop.payloads(), key=lambda number: number % 3) == sorted(range(90), key=lambda number: number % 3)
+
+
+def test_a_relay_goes_on_when_its_connection_is_cut(shop):
+    others = f"FROM pg_stat_activity WHERE application_name = '{shop.queue}'"
+    with apus.Relay(f"{shop.address}&application_name={shop.queue}", shop.node.url, interval=0.01).running():
+        for number in range(2):
+            with shop.transaction() as cursor:
+                shop.add(cursor, number)
+            until(lambda: not shop.sql("SELECT id FROM apus_outbox"), "the row is sent")
+            until(lambda: shop.sql(f"SELECT pg_terminate_backend(pid) {others}"), "the relay has a connection")
+    assert shop.payloads() == [0, 1]
+
+
+def test_a_relay_that_stands_still_loses_its_turn(shop, monkeypatch):
+    with shop.transaction() as cursor:
+        shop.add(cursor, 1)
+    with shop.relay._table() as table:
+        assert len(table.take(10, 1000, ())) == 1
+        with pytest.raises(apus.Unavailable, match="another relay"):
+            shop.relay.drain(timeout=0)
+    with shop.relay._table() as table:
+        # On a busy machine the turn is lost even sooner.
+        with monkeypatch.context() as patch, contextlib.suppress(psycopg.Error):
+            patch.setattr("apus.outbox._TURN_SECONDS", 0.1)
+            until(lambda: table.take(10, 1000, ()) or table.settle({}), "it has the turn")
+        assert shop.relay.drain() == 0 and shop.payloads() == [1]
+
+
+def test_the_command_says_what_is_wrong(node, postgres, tmp_path):
+    address = postgres.database()
+    code, said = command("mysql://ann:sesame@db/shop", "--node", node.url)
+    assert code == 2 and "postgresql://USER@HOST/NAME" in said and "sesame" not in said, said
+    with pytest.raises(sqlite3.OperationalError, match="unable to open"):
+        apus.Relay(f"sqlite:{tmp_path}/misspelt.db", node.url).drain()
+    code, said = command(address, "--once", "--node", node.url)
+    assert code == 75 and "--create" in said and "Traceback" not in said, said
+    assert command("--create", "--once", APUS_DATABASE=address, APUS_URL=node.url) == (0, "rows that are left: 0\n")
+    with psycopg.connect(address) as connection:
+        apus.Client(node.url).submit_in(connection, "noop", priority=11)
+    code, said = command(address, "--create", "--retry", "--once", "--node", node.url)
+    assert code == 1 and "row 1 of apus_outbox is refused" in said and "/priority" in said, said
+    for name, good, bad in (("interval", 3600, 3601), ("interval", 0.001, 0), ("key_window", 1, 0), ("key_window", 31_536_000, 31_536_001)):
+        apus.Relay(address, node.url, **{name: good})
+        with pytest.raises(ValueError, match=name):
+            apus.Relay(address, node.url, **{name: bad})
+
+
+ORDERS = """
+    import sys
+    import apus, psycopg
+
+    @apus.task(queue="orders", delay=3600, ordering_key=lambda order: f"customer-{order % 50}")
+    def invoice(order: int) -> None: ...
+
+    with psycopg.connect(sys.argv[1]) as db:
+        # A number is given out once, whatever becomes of its transaction.
+        while (order := db.execute("SELECT nextval('numbers')").fetchone()[0]) <= int(sys.argv[2]):
+            db.execute("INSERT INTO orders VALUES (%s)", [order])
+            invoice.submit_in(db.cursor(), order)
+            # So that most kills come between the row and its commit.
+            db.execute("SELECT pg_sleep(0.003)")
+            db.rollback() if order % 10 == 0 else db.commit()
+    """
+RELAY = "import runpy; runpy.run_module('apus', run_name='__main__')"
+
+
+class Killed(Node):
+    """A node that comes back at its address."""
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        self.arguments = self.process.args
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def start(self):
+        def is_back():
+            # Somebody may have one of its ports for a moment.
+            if self.process.poll() is not None:
+                with open(self.folder / "log", "ab") as log:
+                    self.process = subprocess.Popen(self.arguments, stdout=log, stderr=log)
+            return self.is_ready()
+
+        until(is_back, "the node is back", 60)
+
+
+def test_kills_of_program_relays_and_node_leave_as_many_tasks_as_commits(postgres, tmp_path_factory):
+    count = int(os.environ.get("APUS_TEST_TRANSACTIONS", "400"))
+    address, chance, kills = postgres.database(), random.Random(count), collections.Counter()
+    with contextlib.ExitStack() as ends:
+        node = Killed(tmp_path_factory.mktemp("node"))
+        ends.callback(node.end)
+        db = ends.enter_context(psycopg.connect(address, autocommit=True))
+        db.execute("CREATE SEQUENCE numbers; CREATE TABLE orders (id INT PRIMARY KEY)")
+        apus.create_outbox(db)
+
+        def one(statement):
+            return db.execute(statement).fetchone()[0]
+
+        def hold_rows():
+            if db.execute("SELECT id FROM apus_outbox FOR UPDATE SKIP LOCKED").fetchall():
+                return "held"
+            return programs["program"].process.poll() == 0 and "no more come"
+
+        def start(name):
+            arguments = (ORDERS, address, f"{count}") if name == "program" else (RELAY, "relay", address, "--node", node.url, "--interval", "0.01")
+            return Program(tmp_path_factory.mktemp("program"), *arguments, beside=True)
+
+        programs = {name: start(name) for name in ("program", "relay 1", "relay 2")}
+        ends.callback(lambda: [program.kill() for program in programs.values()])
+        for number, victim in zip(range(100, count, 100), itertools.cycle(["relays", "program", "node", "relays", "program"])):
+            moment = number + chance.randrange(50)
+            until(lambda moment=moment: one("SELECT last_value FROM numbers") >= moment, "orders come", 60)
+            kills[victim] += 1
+            if victim == "node":
+                node.kill()
+                node.start()
+                continue
+            with db.transaction():
+                if victim == "relays" and until(hold_rows, "rows come") == "held":
+                    # The worst moment: a node has accepted rows, and the relay waits for this lock to delete them.
+                    until(lambda: one("SELECT count(*) FROM pg_locks WHERE NOT granted"), "a relay has sent rows")
+                for name in [name for name in programs if name[:5] == victim[:5]]:
+                    programs[name].kill()
+                    programs[name] = start(name)
+        assert programs["program"].code(300) == 0, programs["program"].output
+        until(lambda: not one("SELECT count(*) FROM apus_outbox"), "all rows are sent", 120)
+        for name in ("relay 1", "relay 2"):
+            programs[name].says("serves apus_outbox")
+            programs[name].process.send_signal(signal.SIGTERM)
+            assert programs[name].code() == 0, programs[name].output
+
+        commits = [order for (order,) in db.execute("SELECT id FROM orders ORDER BY id")]
+        tasks = [node.task(task["id"])["payload"]["order"] for task in listed(node, "orders")]
+        print(f"{count} transactions, {len(commits)} commits, {len(tasks)} tasks; kills: {dict(kills)}")
+        assert count * 0.9 - kills["program"] <= len(commits) <= count * 0.9
+        assert sorted(tasks, key=lambda order: order % 50) == sorted(commits, key=lambda order: order % 50)
