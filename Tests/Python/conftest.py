@@ -172,3 +172,20 @@ def run(tmp_path_factory, node):
     node.cancel_all()
     for program in programs:
         program.kill()
+
+
+@pytest.fixture(scope="session")
+def session_trio(tmp_path_factory):
+    from clusters import Nodes
+
+    made = Nodes(tmp_path_factory.mktemp("trio"), ["a", "b", "c"])
+    yield made
+    made.kill(*made.processes)
+
+
+@pytest.fixture
+def trio(session_trio):
+    """Three nodes that tests share. Those that an earlier test has killed are back."""
+    session_trio.start(*(name for name in session_trio.names if name not in session_trio.processes))
+    session_trio.settle()
+    return session_trio

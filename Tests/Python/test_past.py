@@ -1,16 +1,13 @@
 """The history and the register of three real nodes: through restarts, the loss of a disk, and damage."""
 
 import datetime
-import json
 import os
 import shutil
-import subprocess
 import time
-import urllib.parse
-import urllib.request
 
 import pytest
-from conftest import BINARY, free_port, until
+from clusters import Nodes
+from conftest import until
 from planted import plant
 
 DAY = 86_400
@@ -20,61 +17,7 @@ def moment(seconds):
     return datetime.datetime.fromtimestamp(seconds, datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-class Cluster:
-    """Nodes without Redis, each in a folder of its name."""
-
-    def __init__(self, folder, names):
-        self.folder = folder
-        self.names = names
-        self.http = {name: free_port() for name in names}
-        self.peer = {name: free_port() for name in names}
-        self.processes = {}
-
-    def start(self, *names, options=(), binary=BINARY):
-        seeds = ",".join(f"127.0.0.1:{port}" for port in self.peer.values())
-        for name in names:
-            with open(self.folder / f"{name}.log", "ab") as log:
-                self.processes[name] = subprocess.Popen(
-                    [binary, "node", "--name", name, "--http", f"127.0.0.1:{self.http[name]}", "--peer", f"127.0.0.1:{self.peer[name]}",
-                     "--seeds", seeds, "--data", self.folder / name, "--slots", "4", *options], stdout=log, stderr=log)
-
-    def settle(self):
-        """Until all nodes that run are members, and each ledger has its copies."""
-
-        def is_whole():
-            try:
-                for name in self.processes:
-                    self.ask(name, "/readyz")
-                    metrics = self.ask(name, "/metrics")
-                    if f'apus_members{{state="alive"}} {len(self.processes)}\n' not in metrics:
-                        return False
-                    if len(self.processes) > 1 and 'apus_ledgers{copies="short"} 0\n' not in metrics:
-                        return False
-                return True
-            except OSError:
-                return False
-
-        until(is_whole, "the cluster is whole", 90)
-
-    def kill(self, *names):
-        ending = [self.processes.pop(name) for name in names]
-        for process in ending:
-            process.kill()
-        for process in ending:
-            process.wait()
-
-    def stop(self, name):
-        self.processes[name].terminate()
-        self.processes[name].wait(60)
-        del self.processes[name]
-
-    def ask(self, name, path, body=None, method=None, headers=None, **query):
-        data = None if body is None else json.dumps(body).encode()
-        url = f"http://127.0.0.1:{self.http[name]}{path}" + (f"?{urllib.parse.urlencode(query)}" if query else "")
-        request = urllib.request.Request(url, data, {"Content-Type": "application/json", **(headers or {})}, method=method)
-        with urllib.request.urlopen(request, timeout=90) as answer:
-            return json.load(answer) if "json" in answer.headers.get("Content-Type", "") else answer.read().decode()
-
+class Cluster(Nodes):
     def whole(self, name, path, **query):
         """An answer to which every node has added."""
         return until(lambda: not (answer := self.ask(name, path, **query))["missing"] and answer, f"all answer {path}", 60)
