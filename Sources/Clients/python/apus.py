@@ -42,6 +42,7 @@ import inspect
 import json
 import logging
 import math
+import mimetypes
 import operator
 import os
 import pathlib
@@ -71,7 +72,7 @@ if __name__ == "__main__":
     sys.exit(importlib.import_module("apus")._beside("__main__", "main")())
 
 __all__ = [
-    "Call", "Client", "Context", "Failure", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
+    "Call", "Client", "Context", "Failure", "Later", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
     "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
 ]
 __version__ = "1.1.0"
@@ -87,6 +88,9 @@ if typing.TYPE_CHECKING:
     from apus.policy import exponential as exponential
     from apus.relay import Relay as Relay  # type: ignore[import-not-found, unused-ignore]
     from apus.streams import AsyncClient as AsyncClient  # type: ignore[import-not-found, unused-ignore]
+    from apus.workflows import Step as Step  # type: ignore[import-not-found, unused-ignore]
+    from apus.workflows import Workflow as Workflow
+    from apus.workflows import WorkflowHandle as WorkflowHandle
     from typing_extensions import Unpack
 
 
@@ -102,7 +106,8 @@ def _beside(module: str, name: str) -> typing.Any:
 
 _MODULES = {
     "AsyncClient": "streams", "_AsyncNodes": "streams", "resume": "loops", "Queue": "policy", "cron": "policy", "every": "policy",
-    "exponential": "policy", "use_codec": "codec", "create_outbox": "outbox", "Relay": "relay"}
+    "exponential": "policy", "use_codec": "codec", "create_outbox": "outbox", "Relay": "relay", "Workflow": "workflows",
+    "Step": "workflows", "WorkflowHandle": "workflows"}
 
 
 def __getattr__(name: str) -> typing.Any:
@@ -121,6 +126,9 @@ A = typing.TypeVar("A")
 #: A request has room for so much, and for what stands around it.
 _RESULT_BYTES = (16 << 20) - 1024
 _CHECKPOINT_BYTES = 4 << 10
+_FILE_BYTES = 12_000_000
+#: For how long a file may be on its way, beyond the time of any request.
+_FILE_PATIENCE = 60
 #: Of the name of a worker, and of the type of a failure.
 _NAME_BYTES = 63
 #: Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
@@ -146,6 +154,8 @@ _LAST_SECONDS = 2
 _OF_NODES = frozenset({"data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
 #: The member of a payload that has arguments which are as their defaults.
 _DEFAULTS = "apus:defaults"
+#: The member of a step's payload that says which arguments are results of other steps.
+_RESULTS = "apus:results"
 #: The only member of a value that a codec has encoded.
 _ENCODED = "apus:encoded"
 #: The end of the type of a problem.
@@ -185,6 +195,33 @@ class Undecodable(Failure):
 
 class Stopped(Exception):
     """Nobody waits for the attempt any more: raised by `Context.check`."""
+
+
+class Later(BaseException):
+    """Raised by a handler: "not yet". Its slot is free, no retry is used, and the function begins anew after `seconds`.
+
+    With `signal` or `task` it begins when these have come, and after `seconds` at the latest; see `Context.wait`. It is no `Exception`, so
+    `except Exception` lets it pass.
+    """
+
+    def __init__(
+        self, seconds: _Duration | None = None, *, signal: str | collections.abc.Sequence[str] = (),
+        task: _Id | collections.abc.Sequence[_Id] = (), any: bool = False,
+    ) -> None:
+        signals, tasks = _several(signal), _option(_several(task))
+        if seconds is None and not signals and not tasks:
+            raise TypeError("apus.Later needs seconds, a signal or a task, as in apus.Later(300)")
+        #: As nodes get it.
+        self._wait: dict[str, typing.Any] = {"signals": signals, "tasks": tasks, "any": any}
+        if seconds is not None:
+            # A moment that is past means: at once.
+            self._wait["seconds"] = max(0, _option(seconds))
+        _json(self._wait, "apus.Later")
+        super().__init__(seconds)
+
+
+def _several(given: typing.Any) -> list[typing.Any]:
+    return [given] if isinstance(given, (str, TaskHandle)) else list(given)
 
 
 class Refused(Exception):
@@ -257,6 +294,21 @@ class Context:
     _sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list, repr=False)
     #: Whether one of them runs.
     _loop: list[bool] = dataclasses.field(default_factory=list, repr=False)
+    #: How the signals and tasks ended that earlier attempts have waited for. The status is None where the time was over first.
+    awaited: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
+    #: It has more parents than `parents`, which nodes tell in pages.
+    _has_pages: bool = dataclasses.field(default=False, repr=False)
+    #: What the library knows of the call so far: the `place` of its last loop of `resume`, the `batch` that it got.
+    _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
+
+    @classmethod
+    def _of(cls, task: dict[str, typing.Any], **own: typing.Any) -> Context:
+        """Of a task as `POST /api/leases` tells it. `own`: what depends on the process."""
+        return cls(
+            id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
+            deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"], checkpoint=task.get("checkpoint"),
+            # A chunk has no id, and nothing of its single tasks.
+            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **own)
 
     @property
     def is_stopping(self) -> bool:
@@ -279,10 +331,72 @@ class Context:
         self.check()
 
     def results(self) -> list[typing.Any]:
-        """What the tasks returned that this one has waited for, in the order of its `depends_on`; None for one that has not completed."""
-        return [
-            self._client.result(parent["id"]) if self._client and parent["result_bytes"] and "result" not in parent
-            else _codec.whole(parent.get("result"), "result of a parent") for parent in self.parents]
+        """What the tasks returned that this one has waited for, in the order of its `depends_on`; None for one that has not completed.
+
+        Those of its `after_group` follow, in the order in which the cluster has accepted them.
+        """
+        return list(self.each_result())
+
+    def each_result(self) -> collections.abc.Iterator[typing.Any]:
+        """The same one after the other, with one page of a group in memory."""
+        named = {parent["id"] for parent in self.parents}
+        yield from map(self._result, self.parents)
+        yield from (self._result(parent) for parent in self._paged() if parent["id"] not in named)
+
+    def _paged(self) -> collections.abc.Iterator[dict[str, typing.Any]]:
+        query = ""
+        while self._client and self._has_pages:
+            self.check()
+            page = self._client.call("GET", f"/api/tasks/{self.id}/parents{query}")
+            yield from page["parents"]
+            if not page["next_cursor"]:
+                return
+            query = f"?cursor={page['next_cursor']}"
+
+    def _result(self, parent: dict[str, typing.Any]) -> typing.Any:
+        if self._client and parent["result_bytes"] and "result" not in parent:
+            return self._client.result(parent["id"])
+        return _codec.whole(parent.get("result"), "result of a parent")
+
+    def wait(
+        self, signal: str | collections.abc.Sequence[str] = (), seconds: _Duration | None = None, *,
+        task: _Id | collections.abc.Sequence[_Id] = (), any: bool = False,
+    ) -> typing.Any:
+        """The value of a signal, or the result of a task; None if `seconds` were over first. Of several a list, the signals first.
+
+        The slot is free meanwhile: this attempt ends by `Later`, and the function begins anew when the wait is over. Then this call returns at
+        once. So what stands before it runs again, and a task that the function submits needs an `idempotency_key`.
+
+        `any`: the first of them is enough. Raises `TaskFailed` for one that has ended without a result.
+        """
+        signals, tasks = _several(signal), _several(task)
+        if not signals and not tasks:
+            if signal != () or task != ():
+                return []
+            raise TypeError("wait needs a signal or a task. To come back after some time: raise apus.Later(seconds)")
+        if not self.id:
+            raise RuntimeError("only the attempt of a single task can wait: no task runs here, or a chunk does")
+        heard = {("signal", each["signal"]) if "signal" in each else ("task", each["id"]): each for each in self.awaited}
+        wanted = [*(("signal", name) for name in signals), *(("task", id.lower()) for id in _option(tasks))]
+        open = [one for one in wanted if not heard.get(one, {}).get("status")]
+        is_met = len(open) < len(wanted) if any else not open
+        if not is_met and (seconds is None or not heard.keys() >= set(open)):
+            names = {kind: [name for of, name in open if of == kind] for kind in ("signal", "task")}
+            raise Later(seconds, signal=names["signal"], task=names["task"], any=any)
+        values: list[typing.Any] = []
+        for one, given in zip(wanted, signals + tasks):
+            if one not in open and heard[one]["status"] != "completed":
+                raise TaskFailed(heard[one])
+            back = given._back if isinstance(given, TaskHandle) else lambda value: value
+            values.append(None if one in open else back(self._result(heard[one])))
+        return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskHandle)) else values
+
+    def again(self, items: collections.abc.Iterable[typing.Any]) -> None:
+        """Submits some items of the list that the function got, each as a task of its own: so a batch can complete without them.
+
+        If the list has no other item it raises `Failure`, so the item uses its retries, and ends as a dead letter by itself.
+        """
+        _beside("gathering", "again")(self, list(items))
 
     def progress(self, fraction: float, note: str | None = None) -> None:
         """Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails: as often as you like."""
@@ -330,6 +444,11 @@ def _attempt(context: Context) -> collections.abc.Iterator[None]:
     try:
         with _span("process", context.task_type, about, context.metadata):
             yield
+    except Later as later:
+        if place := context._known.get("place"):
+            # The next attempt goes on with the row that has raised it.
+            later._wait["checkpoint"] = context._written(place.checkpoint())
+        raise
     finally:
         _attempted.reset(token)
 
@@ -610,7 +729,8 @@ class _NoCodec:
 
     def whole(self, value: typing.Any, place: str) -> typing.Any:
         """Raises `Undecodable` if `read` has left something."""
-        if _is_encoded(value):
+        # Payloads that have gathered are encoded one by one.
+        if _is_encoded(value) or isinstance(value, list) and any(map(_is_encoded, value)):
             raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
         return value
 
@@ -621,6 +741,7 @@ class _NoCodec:
         """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
         object.__setattr__(context, "checkpoint", self.opened(context.checkpoint, "checkpoint"))
         object.__setattr__(context, "parents", self.read(context.parents))
+        object.__setattr__(context, "awaited", self.read(context.awaited))
 
     def told(self, reason: object) -> str:
         """What nodes may hear of a reason that quotes a value."""
@@ -939,6 +1060,7 @@ _By = collections.abc.Callable[..., A]
 if typing.TYPE_CHECKING:
     _Async = collections.abc.Coroutine[typing.Any, typing.Any, A]
     _Sequence = collections.abc.Sequence
+    _Id: typing.TypeAlias = "str | TaskHandle[typing.Any]"
 
     class _ByArguments(typing.Protocol):
         @typing.overload
@@ -965,6 +1087,20 @@ if typing.TYPE_CHECKING:
         ) -> Task[[list[A]], _Sequence[R | Failure], [A], R]: ...
 
 
+class Unique(typing.TypedDict, total=False):
+    """A task with the same key that has not begun takes a submission in."""
+
+    key: str | _By[str]
+    on_repeat: typing.Literal["keep", "replace", "append"]
+    #: Of `keep`.
+    until: typing.Literal["start", "end"] | _Duration
+    #: Of `replace`.
+    at_most: _Duration
+    #: Both of `append`.
+    size: int
+    align: _Duration
+
+
 class Options(typing.TypedDict, total=False):
     """What a submission may say, as in `POST /api/tasks`."""
 
@@ -985,7 +1121,8 @@ class Options(typing.TypedDict, total=False):
     idempotency_key: str | _By[str]
     idempotency_window: _Duration | _By[_Duration]
     ordering_key: str | _By[str]
-    depends_on: collections.abc.Sequence[str | TaskHandle[typing.Any]]
+    unique: str | Unique | _By[str] | _By[Unique]
+    depends_on: collections.abc.Sequence[_Id | dict[str, str]]
     on_dependency_failure: str
     callback_url: str | _By[str]
 
@@ -1019,6 +1156,8 @@ def _option(value: typing.Any) -> typing.Any:
         return value.astimezone().isoformat()
     if isinstance(value, TaskHandle):
         return value.id
+    if isinstance(value, dict):
+        return _options(value)
     return [_option(element) for element in value] if isinstance(value, (list, tuple)) else value
 
 
@@ -1150,8 +1289,21 @@ class Definition:
         # A type may be defined further below in the module. Then it is looked at when it is needed.
         with contextlib.suppress(NameError):
             self.parameters, self.result  # noqa: B018
+            self._check_unique(self.options)
         if self.schedule and self.required:
             raise TypeError(f"{self.name}({self.required[0]}): needs a default, since a schedule gives no arguments")
+
+    @functools.cached_property
+    def gathering(self) -> str | None:
+        """Its only parameter, if that is a list: there the lists of several submissions can be joined."""
+        name, kind = next(((name, self.hints.get(name, list)) for name in self.signature.parameters), ("", None))
+        is_list = (typing.get_origin(kind) or kind) in (list, collections.abc.Sequence)
+        return name if is_list and len(self.signature.parameters) == 1 and not self.chunk else None
+
+    def _check_unique(self, options: dict[str, typing.Any]) -> None:
+        unique = options.get("unique")
+        if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
+            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list in which those of the submissions are joined")
 
     # Submitting
 
@@ -1162,12 +1314,16 @@ class Definition:
             bound = signature.bind(*arguments, **named)
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
+        promised = {name: value for name, value in bound.arguments.items() if _Promise.stands_for(value)}
+        if promised and (self.has_payload or self.chunk):
+            raise TypeError(f"{self.name}: only a function with arguments takes steps as such. Name them in `after`, and read `results()`")
         if self.has_payload:
             bound.apply_defaults()
             values = dict(bound.arguments)
         else:
             try:
-                values = {name: self.parameters[name].out(value, f"{self.name}({name})") for name, value in bound.arguments.items()}
+                values = {name: self.parameters[name].out(value, f"{self.name}({name})")
+                          for name, value in bound.arguments.items() if name not in promised}
             except _Misfit as error:
                 raise TypeError(f"{error}") from None
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
@@ -1180,7 +1336,10 @@ class Definition:
             raise _NoJSON(next(filter(None, places), f"{error}")) from None
         bound.apply_defaults()
         settled = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
-        return Call(self, payload, _options(settled), size)
+        if isinstance(unique := settled.get("unique"), dict) and callable(unique.get("key")):
+            settled["unique"] = unique | {"key": unique["key"](*bound.args, **bound.kwargs)}
+        self._check_unique(settled)
+        return Call(self, payload, _options(settled), size, promised)
 
     def _whole(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """The payload of a call with a key: it says all that the key has seen, so calls of one meaning are one request.
@@ -1230,11 +1389,18 @@ class Definition:
         """What the function is called with, and what makes JSON of its result."""
         names, payload = list(self.parameters), _codec.opened(payload, "payload")
         if self.has_payload:
-            return [self._back(names[0], payload, "payload"), context][:len(names)] if names else [], {}, self._told
+            given = [self._back(names[0], payload, "payload"), context][:len(names)] if names else []
+            if given and isinstance(given[0], list):
+                context._known["batch"] = None, list(payload), list(given[0])
+            return given, {}, self._told
+        if isinstance(payload, list) and self.gathering:
+            payload = _beside("gathering", "joined")(self.gathering, payload)
         # A schedule says nothing.
         payload = {} if payload is None else payload
         if not isinstance(payload, dict):
             raise _invalid(f"{self.name}: must be an object of arguments, got {payload!a:.80}")
+        if _RESULTS in payload:
+            payload = _beside("workflows", "filled")(payload, context)
         defaults = payload.get(_DEFAULTS)
         if isinstance(defaults, dict):
             payload = {name: value for name, value in (defaults | payload).items() if name in names or name not in defaults and name != _DEFAULTS}
@@ -1243,6 +1409,8 @@ class Definition:
         if missing := [name for name in self.required if name not in payload]:
             raise _invalid(f"{self.name}({missing[0]}) is missing")
         values = {name: self._back(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
+        if self.gathering in values and isinstance(values[self.gathering], list):
+            context._known["batch"] = self.gathering, list(payload[self.gathering]), list(values[self.gathering])
         bound = inspect.BoundArguments(self.signature, values)
         return bound.args, bound.kwargs, self._told
 
@@ -1270,6 +1438,15 @@ def _invalid(reason: object, type: str = "invalid_payload") -> Failure:
     return Failure(_codec.told(reason), type=type, retryable=False)
 
 
+class _Promise:
+    """Stands for a value that a step of a workflow gets when it runs."""
+
+    @staticmethod
+    def stands_for(argument: typing.Any) -> bool:
+        return isinstance(argument, _Promise) or (
+            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(each, _Promise) for each in argument))
+
+
 @dataclasses.dataclass(frozen=True)
 class Call(typing.Generic[R]):
     """A call that is still to be submitted. Two are equal if function and arguments are."""
@@ -1280,12 +1457,16 @@ class Call(typing.Generic[R]):
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
     #: Of the payload, in bytes.
     size: int = dataclasses.field(default=0, compare=False, repr=False)
+    #: Arguments that are steps of a workflow, or lists of them.
+    promised: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
 
     def __repr__(self) -> str:
         return f"{self.definition.name}.call({self.payload!r})"
 
     @property
     def body(self) -> dict[str, typing.Any]:
+        if self.promised:
+            raise TypeError(f"{self.definition.name}({next(iter(self.promised))}): is a step, so add the call to its workflow")
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
 
 
@@ -1595,6 +1776,18 @@ class _Connection(http.client.HTTPConnection):
                 socket.socket.shutdown(opened, socket.SHUT_RDWR)
 
 
+class _Content(bytes):
+    """A body that is sent as it is."""
+
+
+#: What a request wants whose answer is no JSON.
+_CONTENT: dict[str, type] = {}
+
+
+def _body(body: typing.Any) -> bytes | None:
+    return body if body is None or isinstance(body, _Content) else _json(body)
+
+
 class _Addresses(_Owned):
     """Of nodes, of which one is asked at a time: the next one when it fails."""
 
@@ -1625,6 +1818,8 @@ class _Addresses(_Owned):
         Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help. What no node says is the
         latter, such as the page of a proxy whose node restarts.
         """
+        if wants is _CONTENT and status == 200:
+            return text
         try:
             answer = json.loads(text or b"null")
             is_json = True
@@ -1717,7 +1912,7 @@ class _Nodes(_Addresses):
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """Asks one node after the other until one answers, or `timeout` is over."""
-        data = None if body is None else _json(body)
+        data = _body(body)
         deadline = time.monotonic() + timeout
         pauses = _pauses(deadline)
         while True:
@@ -1838,6 +2033,48 @@ class _Steps:
         """Has a task end without a result. One that runs is told to stop."""
         await self._ask("DELETE", f"/api/tasks/{id}")
 
+    async def complete(self, id: _Id, result: typing.Any = None) -> bool:
+        """Ends a task of the type `apus.wait` with a result. False: it had ended before, perhaps by this call, if an answer was lost."""
+        return bool((await self.call("POST", f"/api/tasks/{_option(id)}/complete", {"result": result}))["recorded"])
+
+    async def fail(self, id: _Id, message: str = "", *, type: str = "rejected") -> bool:
+        """The same with a failure."""
+        return bool((await self.call("POST", f"/api/tasks/{_option(id)}/fail", {"type": type, "message": message}))["recorded"])
+
+    async def signal(self, name: str, value: typing.Any = True) -> bool:
+        """Gives a signal its value, for tasks that wait for it now or within a week. False: it had one before, which stays."""
+        return bool((await self.call("POST", f"/api/signals/{urllib.parse.quote(name, safe='')}", value))["recorded"])
+
+    async def upload(
+        self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: _Duration | None = None,
+    ) -> str:
+        """Stores some bytes, or the file at a path, where each node can hand them out. Returns their id. `ttl`: for how long (a day)."""
+        if not isinstance(file, (bytes, bytearray, memoryview)):
+            with open(file, "rb") as opened:  # noqa: ASYNC230  It is small.
+                name, file = name or os.path.basename(file), opened.read(_FILE_BYTES + 1)
+        if len(content := _Content(file)) > _FILE_BYTES:
+            raise Refused(413, {"status": 413, "detail": f"a file may have {_FILE_BYTES} bytes, this one has more"})
+        query = {"name": name, "ttl": None if ttl is None else math.ceil(_option(ttl))}
+        path = "/api/files?" + urllib.parse.urlencode({key: value for key, value in query.items() if value is not None}, quote_via=urllib.parse.quote)
+        guessed, packing = mimetypes.guess_type(name or "")
+        headers = {"Content-Type": content_type or (None if packing else guessed) or "application/octet-stream"}
+        return str((await self._ask("POST", path.rstrip("?"), content, headers=headers, wait=_FILE_PATIENCE, wants={"id": str}))["id"])
+
+    async def download(self, id: str) -> bytes:
+        """What `upload` has stored."""
+        return bytes(await self._ask("GET", f"/api/files/{id}", wait=_FILE_PATIENCE, wants=_CONTENT))
+
+    async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
+        """See `Workflow.submit`."""
+        return await workflow._send(self)
+
+    async def retry(self, id: _Id, payloads: collections.abc.Mapping[str, typing.Any] | None = None, /, **more: typing.Any) -> None:
+        """Runs again what has not completed, of a workflow or of a task, and with other payloads if need be.
+
+        Those of a workflow's steps go by their refs: `client.retry(order, pay=13)`. That of a task is `payload=13`. A call may stand for each.
+        """
+        await _beside("workflows", "retry")(self, _option(id), {**(payloads or {}), **more})
+
 
 def _waiting(steps: collections.abc.Callable[typing.Concatenate[_Steps, P], _Async[A]]) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
     """The same in the thread that asks: over `_Nodes` no step ever waits for a loop."""
@@ -1884,6 +2121,13 @@ class Client:
     result = _waiting(_Steps.result)
     call = _waiting(_Steps.call)
     cancel = _waiting(_Steps.cancel)
+    complete = _waiting(_Steps.complete)
+    fail = _waiting(_Steps.fail)
+    signal = _waiting(_Steps.signal)
+    upload = _waiting(_Steps.upload)
+    download = _waiting(_Steps.download)
+    submit_workflow = _waiting(_Steps.submit_workflow)
+    retry = _waiting(_Steps.retry)
     _ended = _waiting(_Steps.ended)
 
     def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
@@ -2203,6 +2447,8 @@ class _Outcome:
         """`final`: what no retry can help, as the definition of the function says. `app`: the version of the code."""
         if isinstance(error, Stopped):
             return _Outcome.released(lease)
+        if isinstance(error, Later):
+            return _Outcome(lease, b'"wait":' + _json(error._wait))
         name = type(error).__name__
         if not getattr(error, "_apus_is_told", False):
             # One exception may end a whole chunk.
@@ -2581,10 +2827,7 @@ class Worker(Registry, _Owned):
         desk.begin(self, threads, lease, task, running)
 
     def _context(self, task: dict[str, typing.Any], lease: _Lease | None = None) -> Context:
-        return Context(
-            id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
-            deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"],
-            checkpoint=task.get("checkpoint"), _lease=lease, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
+        return Context._of(task, _lease=lease, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
 
     def _run(self, leases: dict[str, _Running], task: dict[str, typing.Any], running: _Running) -> None:
         """Calls a function for one task, or for a chunk, which is `running` as a whole."""

@@ -66,7 +66,7 @@ class AsyncChild:
     def start(self, leases: list[str], task: dict[str, typing.Any]) -> None:
         definition = apus._default.definition(task["task_type"])
         lease = None if definition.chunk else apus._Lease(leases[0], self.herald)
-        context = process.context(task, _lease=lease, _client=self.client, _is_stopping=lambda: self.page.is_stopping)
+        context = apus.Context._of(task, _lease=lease, _client=self.client, _is_stopping=lambda: self.page.is_stopping)
         work = asyncio.get_running_loop().create_task(
             self.attempt(leases, task, context, definition), name=f"the handler of {context.task_type!r} (task {context.id})")
         self.running |= dict.fromkeys(leases, (context, work))

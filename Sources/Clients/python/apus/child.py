@@ -120,7 +120,7 @@ class Child(apus._Owned):
     def call(self, leases: list[str], task: dict[str, typing.Any]) -> list[apus._Outcome]:
         definition = apus._default.definition(task["task_type"])
         lease = None if definition.chunk else apus._Lease(leases[0], self.herald)
-        context = process.context(task, _lease=lease, _client=self.client, _stop=_Flag(), _is_stopping=lambda: self.page.is_stopping)
+        context = apus.Context._of(task, _lease=lease, _client=self.client, _stop=_Flag(), _is_stopping=lambda: self.page.is_stopping)
         self.count += 1
         try:
             try:

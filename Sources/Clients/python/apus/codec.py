@@ -18,6 +18,8 @@ _Change = collections.abc.Callable[[bytes], bytes]
 _ROUTES = ("/api/tasks", "/api/workflows", "/api/schedules")
 #: Members of schedules, workflows and steps that have tasks.
 _WITH_TASKS = ("task", "tasks", "chain", "gather", "compensate", "on_success", "on_failure", "always")
+#: The type of tasks that clients complete, and of signals. No node reads their values.
+_WAIT = "apus.wait"
 
 
 def use_codec(encode: _Change, decode: _Change, *, types: collections.abc.Iterable[str] = ("*",)) -> None:
@@ -25,7 +27,7 @@ def use_codec(encode: _Change, decode: _Change, *, types: collections.abc.Iterab
 
     - `encode`: gets JSON as bytes, and returns any bytes. `decode` does the opposite.
     - `types`: whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Types that nodes run never are.
-      Values of any type are decoded.
+      "apus.wait" stands for the values of `complete` and `signal`. Values of any type are decoded.
     """
     if not callable(encode) or not callable(decode):
         raise TypeError("use_codec takes two functions from bytes to bytes, such as zlib.compress and zlib.decompress")
@@ -56,24 +58,37 @@ class Codec(apus._NoCodec):
         return bytes(data)
 
     def covers(self, task_type: typing.Any) -> bool:
-        if not isinstance(task_type, str) or task_type in apus._OF_NODES or task_type.startswith("apus."):
+        if not isinstance(task_type, str) or task_type in apus._OF_NODES or task_type.startswith("apus.") and task_type != _WAIT:
             return False
         return any(task_type == pattern or fnmatch.fnmatchcase(task_type, pattern) for pattern in self.types)
 
     def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+        if task_type == "apus.workflow":
+            return self.write_tasks(value)
         if value is None or not self.covers(task_type):
             return value
         return {apus._ENCODED: base64.b64encode(self.encoded(apus._json(value, place))).decode()}
 
     def write_tasks(self, body: typing.Any, path: str = _ROUTES[0]) -> typing.Any:
+        path = path.partition("?")[0]
+        if path.startswith("/api/signals/"):
+            return self.write(_WAIT, body, "value")
         if not path.startswith(_ROUTES):
             return body
+        if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
+            return body | {"result": self.write(_WAIT, body["result"], "result")}
+        if path.endswith("/retry") and body:
+            raise ValueError("the codec needs the type of a task to encode its new payload: use client.retry")
         if isinstance(body, (list, tuple)):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):
             return body
         # Nodes know these fields under several names.
         task_type = body.get("task_type") or body.get("type") or body.get("name") or ""
+        unique = body.get("unique")
+        key = unique.get("key") if isinstance(unique, dict) else unique
+        if isinstance(key, str) and "{{" in key and self.covers(task_type):
+            raise ValueError(f"unique: nodes cannot fill in {key!r}, since the payload is encoded: give the key itself, or a function")
         return {
             name: self.write(task_type, value, "payload") if name in ("payload", "data")
             else self.write_tasks(value) if name in _WITH_TASKS else value for name, value in body.items()}

@@ -31,7 +31,7 @@ def resume(rows: typing.Any, sums: dict[str, typing.Any] | None = None) -> typin
     """
     context = apus._attempted.get()
     # Where no task runs, all share one.
-    context = context if context.id else dataclasses.replace(context, _sums=[], _loop=[])
+    context = context if context.id else dataclasses.replace(context, _sums=[], _loop=[], _known={})
     place = _Place(context, {} if sums is None else sums)
     return _resume_async(rows, place) if hasattr(rows, "__aiter__") else _resume(rows, place)
 
@@ -90,6 +90,8 @@ class _Place:
 
     def leave(self) -> None:
         """A row is done."""
+        self.done = self.row
+        self.context._known["place"] = self
         if self.context.is_stopping:
             with contextlib.suppress(apus.Unavailable):
                 self.context._save(self.checkpoint())
@@ -101,7 +103,7 @@ class _Place:
 
     def checkpoint(self) -> dict[str, typing.Any]:
         """A copy: the loop goes on while it is told."""
-        checkpoint: dict[str, typing.Any] = {"resume": [self.loop, self.row]}
+        checkpoint: dict[str, typing.Any] = {"resume": [self.loop, self.done]}
         if any(self.context._sums):
             checkpoint["sums"] = self.context._sums
         text = apus._json(checkpoint, "sums")

@@ -132,13 +132,6 @@ def die_with_keeper() -> None:
             ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
 
 
-def context(task: dict[str, typing.Any], **own: typing.Any) -> apus.Context:
-    """Of an attempt. `own`: what depends on the process."""
-    return apus.Context(
-        id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
-        deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"], checkpoint=task.get("checkpoint"), **own)
-
-
 def together(leased: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     """Tasks as one, for a function that gets many at once."""
     tasks = [each["task"] for each in leased]

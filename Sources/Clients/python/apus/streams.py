@@ -107,7 +107,7 @@ class _AsyncNodes(apus._Addresses):
         self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, wants: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
-        data = None if body is None else apus._json(body)
+        data = apus._body(body)
         deadline = time.monotonic() + timeout
         pauses = apus._pauses(deadline)
         while True:
