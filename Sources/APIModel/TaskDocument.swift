@@ -151,7 +151,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     enum CodingKeys: String, CodingKey {
         case id, status, queue, priority, node, attempt, run, interruptions, retry, timeout, delivery, metadata, worker,
             error
-        case payload, result, parents, schedule, callback, progress, checkpoint, workflow, waiting, unique, awaited, group
+        case payload, result, parents, schedule, callback, progress, checkpoint, workflow, waiting, unique, awaited,
+            group
         case afterGroup = "after_group"
         case resultBytes = "result_bytes"
         case resultHolders = "result_holders"

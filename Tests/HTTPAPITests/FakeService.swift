@@ -256,6 +256,18 @@ final class FakeService: ClusterService {
         return try update { $0.wishes[id] ?? .failure(.unknown) }.get()
     }
 
+    /// `Tests/Python` has what real nodes make of these four.
+    func answer(_ id: TaskID, with answer: ClientAnswer) async throws(Untold) -> AnswerOutcome {
+        .ended(.completed, isRecorded: true)
+    }
+
+    func useNewWords() async -> SubmissionRefusal? { nil }
+    func groupedSteps(_ refs: [String], of workflow: TaskID) async throws(Untold) -> [String: TaskID] { [:] }
+
+    func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage {
+        ParentPage(parents: [PagedParent(id: task, ref: "a", outcome: ParentOutcome(end: .completed))], next: cursor)
+    }
+
     func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome {
         update { state in
             state.sweeps.append(sweep)

@@ -88,14 +88,14 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
     @Test func everyOperationAnswersAsDescribed() async throws {
         let operations = try operations(try await document())
         #expect(operations.count == Route.all.reduce(0) { $0 + 1 + $1.aliases.count })
-        // Events need a connection: see `EventStreamTests`.
-        for (path, name, operation) in operations where path != "/api/events" {
+        // Events need a connection: see `EventStreamTests`. A file needs a node that keeps it.
+        for (path, name, operation) in operations where path != "/api/events" && path != "/api/files/{id}" {
             let target = path.replacing("{id}", with: Samples.id.description).replacing("{queue}", with: "mail")
                 .replacing("{topic}", with: "orders.paid").replacing("{subscription}", with: "audit")
                 .replacing("{schedule}", with: "nightly").replacing("{lease}", with: Samples.lease.description)
                 .replacing("{type}", with: "resize").replacing("{node}", with: "node-2")
                 .replacing("{file}", with: "app.js").replacing("{app}", with: "shop")
-                .replacing("{retry}", with: "5f3a-37")
+                .replacing("{retry}", with: "5f3a-37").replacing("{signal}", with: "paid")
                 .replacing("{name}", with: name == "post" ? "mailer" : "operator")
             let method = try #require(HTTPRequest.Method(rawValue: name.uppercased()))
             // A purged task is answered without the task.
@@ -159,6 +159,9 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         case "LeaseRequest": return #"{"worker":"w","task_types":["a"]}"#
         case "LeaseOutcomes": return #"[{"lease":"\#(Samples.lease)","result":1}]"#
         case "LeaseResult": return #"{"result":[1]}"#
+        case "LeaseWait": return #"{"seconds":5,"signals":["paid"]}"#
+        case "Retry": return #"{"payload":1}"#
+        case "WorkflowRetry": return #"{"tasks":{"a":{"payload":1}}}"#
         case "LeaseError": return #"{"message":"m"}"#
         case "LeaseExtension": return #"{"lease_seconds":10}"#
         case "LeaseProgress": return #"{"progress":0.5,"checkpoint":{"row":7}}"#

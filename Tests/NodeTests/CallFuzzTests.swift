@@ -50,7 +50,7 @@ import Testing
             fuzz(.groups), fuzz(.errors), fuzz(.retried), fuzz(.inspect), fuzz(.cancel), fuzz(.recall), fuzz(.wish),
             fuzz(.sweep), fuzz(.forward),
             fuzz(.keyed), fuzz(.extend), fuzz(.workflow), fuzz(.parents), fuzz(.parentsEnded), fuzz(.grant),
-            fuzz(.standings),
+            fuzz(.standings), fuzz(.groupedSteps), fuzz(.pagedParents),
             fuzz(.holds), fuzz(.claim), fuzz(.steal), fuzz(.began), fuzz(.report), fuzz(.settled), fuzz(.noted),
             fuzz(.serves), fuzz(.stop), fuzz(.suspects), fuzz(.visit), fuzz(.finish), fuzz(.note), fuzz(.expect),
             fuzz(.ready), fuzz(.types), fuzz(.keep), fuzz(.read), fuzz(.scrub), fuzz(.needed), fuzz(.doubt),

@@ -156,6 +156,58 @@ enum GoldenSamples {
         ("result-moved", .resultMoved(id, token, to: [holder])), ("called-back", .calledBack(other, accepted(spec))),
     ]
 
+    /// What is written once the vocabulary is raised, but for the first.
+    private static let laterEvents: [(String, LedgerEvent)] = [
+        ("workflow-ended-with-steps", .workflowEnded(id, .failed, failure, at: at, steps: 300)),
+        ("accepted-novelties", .accepted(accepted(novel))), ("released", .released(id, at: at)),
+        (
+            "amended",
+            .amended(
+                id,
+                Amendment(
+                    payload: .appended([0x31]), start: .at(Instant(nanoseconds: 3)),
+                    expiry: .init(at: Instant(nanoseconds: 4), afterSubmission: 5), staleParents: [other],
+                    binding: binding))
+        ),
+        (
+            "suspended",
+            .suspended(
+                id, token, Suspension(delay: 9, tasks: [other], signals: ["paid"], isAny: true, checkpoint: [0x31]),
+                due: Instant(nanoseconds: 3), at: at)
+        ),
+    ]
+
+    private static var laterJournal: [(String, JournalRecord)] {
+        var waiting = scheduled
+        waiting.awaited = [Awaited(id: other, signal: "paid", outcome: outcome, isOpen: false)]
+        waiting.awaitsAny = true
+        waiting.hasMetGroup = true
+        waiting.isMending = true
+        waiting.stepCount = 300
+        waiting.groups = [GroupCounts(name: "g")]
+        waiting.history = TaskHistory(steps: [step(.suspended(isBlocked: true))])
+        return [("copy-records-seldom", .copyRecords(LedgerID(1), .snapshot, [waiting]))]
+            + laterEvents.map { name, event in
+                (
+                    "entry-\(name)",
+                    .entries(LedgerID(300), .held, [LedgerEntry(place: place, event: event)], committed: 128)
+                )
+            }
+    }
+
+    /// No task has all of these at once.
+    private static let novel: TaskSpec = {
+        var plan = WorkflowPlan(stopsOnFailure: false)
+        plan.pausesOnFailure = true
+        var spec = TaskSpec(type: "t")
+        spec.workflow = WorkflowPart(workflow: id, ref: "", role: .root(plan))
+        spec.unique = Uniqueness(key: "k", onRepeat: .append, until: .period(7), atMost: 8, size: 9, window: 10)
+        spec.group = "g"
+        spec.join = TaskSpec.Join(group: "h", onFailure: .run, patience: 11)
+        spec.round = 2
+        return spec
+    }()
+
     static let processing: TaskRecord = {
         var record = TaskRecord(id: id, spec: spec, status: .processing, enqueuedAt: .zero)
         record.expires = Instant(nanoseconds: 2)
@@ -343,7 +395,7 @@ enum GoldenSamples {
     }
 
     static var all: [GoldenSample] {
-        journal.map { name, record in
+        (journal + laterJournal).map { name, record in
             GoldenSample(
                 "journal-\(name)", record, { $0.journalRecord($1) },
                 { reader throws(WireError) in try reader.journalRecord() })

@@ -128,8 +128,25 @@ extension SeededGenerator {
         }
     }
 
+    private mutating func amendment() -> Amendment {
+        Amendment(
+            payload: maybe { $0.one(of: [true, false], else: true) ? .replaced($0.bytes()) : .appended($0.bytes()) },
+            start: maybe { $0.maybe { $0.instant() }.map { .at($0) } ?? .now },
+            expiry: maybe { Amendment.Expiry(at: $0.instant(), afterSubmission: $0.number(31_536_000_000)) },
+            staleParents: some { $0.task() })
+    }
+
+    private mutating func suspension() -> Suspension {
+        Suspension(
+            delay: maybe { $0.number(31_536_000_000) }, tasks: some { $0.task() }, signals: some { $0.text() },
+            isAny: .random(using: &self), checkpoint: maybe { $0.bytes() })
+    }
+
     mutating func event() -> LedgerEvent {
-        switch Int.random(in: 1...20, using: &self) {
+        switch Int.random(in: 1...23, using: &self) {
+        case 21: .amended(task(), amendment())
+        case 22: .suspended(task(), token(), suspension(), due: instant(), at: timestamp())
+        case 23: .released(task(), at: timestamp())
         case 18: .resultMoved(task(), token(), to: holders())
         case 1: .accepted(acceptance())
         case 2: .leased(task(), lease())

@@ -8,7 +8,8 @@ enum Schemas {
     static let all = [String: JSONValue](uniqueKeysWithValues: subjects.joined().map { ($0.key, $0.value) })
 
     private static let subjects: [[String: JSONValue]] = [
-        ofTasks, ofAnswers, ofMending, ofDeadLetters, ofErrors, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps, ofLeases, ofTaskTypes,
+        ofTasks, ofAnswers, ofMending, ofDeadLetters, ofErrors, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps,
+        ofLeases, ofTaskTypes,
         ofCluster, ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
         ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]

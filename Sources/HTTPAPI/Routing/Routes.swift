@@ -4,7 +4,8 @@ import HTTPTypes
 extension Route {
     /// All there is.
     static let all: [Route] =
-        tasks + changes + answers + files + errors + letters + workflows + mending + queues + topics + schedules + apps + leases + taskTypes
+        tasks + changes + answers + files + errors + letters + workflows + mending + queues + topics + schedules + apps
+        + leases + taskTypes
         + cluster + watching + past + node + nodes + clusterKey + tokens + documentation + metrics
 
     private static let documentation: [Route] = [

@@ -128,10 +128,12 @@ extension Schemas {
                         "keep (the default): the first stays. replace: the latest payload and delay count. append: the "
                             + "payloads gather in an array."),
                     "until": [
-                        "description": "Of keep: the key counts until the task starts, or ends, or for so many seconds.",
+                        "description":
+                            "Of keep: the key counts until the task starts, or ends, or for so many seconds.",
                         "anyOf": [words(["start", "end"]), seconds("A period.", upTo: Limits.horizonSeconds)],
                     ],
-                    "at_most": seconds("Of replace: nothing puts the task off for longer.", upTo: Limits.horizonSeconds),
+                    "at_most": seconds(
+                        "Of replace: nothing puts the task off for longer.", upTo: Limits.horizonSeconds),
                     "size": [
                         "type": ["integer", "null"], "minimum": 2, "maximum": .integer(Int64(Limits.gatheredPayloads)),
                         "description": "Of append: with so many payloads it starts.",

@@ -214,7 +214,9 @@ struct SubmissionParser {
                 reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
             }
         } else if spec.type == TaskSpec.nestedType {
-            if spec.delivery == .atMostOnce { reader.report("/delivery", "a task that waits for a workflow starts twice") }
+            if spec.delivery == .atMostOnce {
+                reader.report("/delivery", "a task that waits for a workflow starts twice")
+            }
             for error in WorkflowParser.errors(inNested: spec.payload, now: now, settings: settings) {
                 reader.report("/payload" + error.pointer, error.detail)
             }

@@ -28,15 +28,17 @@ extension Schemas {
         ]
     }
 
-    private static let accepted = object([
-        "id": uuid, "status": status, "task_type": string, "queue": string, "priority": count,
-        "node": described(string, "The owner: the node that decides about the task."),
-        "durability": object([
-            "level": words(["replicated", "degraded", "local"]),
-            "holders": described(array(string), "The nodes that hold the task, the owner first."),
-        ]), "created_at": time,
-        "taken_in": described(boolean, "With a unique key: whether a task that was there has taken the request in."),
-    ], optional: ["taken_in"])
+    private static let accepted = object(
+        [
+            "id": uuid, "status": status, "task_type": string, "queue": string, "priority": count,
+            "node": described(string, "The owner: the node that decides about the task."),
+            "durability": object([
+                "level": words(["replicated", "degraded", "local"]),
+                "holders": described(array(string), "The nodes that hold the task, the owner first."),
+            ]), "created_at": time,
+            "taken_in": described(
+                boolean, "With a unique key: whether a task that was there has taken the request in."),
+        ], optional: ["taken_in"])
 
     private static let batchResult = object([
         "accepted": count, "rejected": count,

@@ -20,7 +20,9 @@ extension Route {
             operation: Operation(
                 id: "sendSignal", summary: "Gives a signal its value, for those that wait for it now or within a week.",
                 parameters: [.signal], body: "SignalValue", isBodyOptional: true,
-                answers: [.init(status: 200, description: "It has a value: this one, or an earlier one.", schema: "Answer")],
+                answers: [
+                    .init(status: 200, description: "It has a value: this one, or an earlier one.", schema: "Answer")
+                ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full,
                     .unavailable, .diskFull,
@@ -36,7 +38,9 @@ extension Route {
             method: .post, path: "/api/tasks/{id}/\(verb)", scope: .submit, patterns: .task,
             operation: Operation(
                 id: "\(verb)Task", summary: summary, parameters: [.id], body: body, isBodyOptional: true,
-                answers: [.init(status: 200, description: "It has ended: by this answer, or before.", schema: "Answer")],
+                answers: [
+                    .init(status: 200, description: "It has ended: by this answer, or before.", schema: "Answer")
+                ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
                     .resultExpired, .unavailable, .unconfirmed,
@@ -89,7 +93,9 @@ extension API {
 
     private static func outcome(ofArchived document: [UInt8]) throws(Untold) -> AnswerOutcome {
         func word(_ name: Substring) -> String? {
-            JSONPullParser.value(at: [name], in: document).map { String(decoding: $0.dropFirst().dropLast(), as: UTF8.self) }
+            JSONPullParser.value(at: [name], in: document).map {
+                String(decoding: $0.dropFirst().dropLast(), as: UTF8.self)
+            }
         }
         guard word("task_type") == TaskSpec.waitType else { return .needsNoAnswer }
         guard let status = word("status").flatMap({ TaskStatus(name: $0) }) else { throw .expired }

@@ -21,7 +21,8 @@ extension Route {
                 ], takesBytes: true,
                 answers: [.init(status: 201, description: "It is kept; Location tells where.", schema: "File")],
                 problems: [
-                    .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable, .diskFull,
+                    .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable,
+                    .diskFull,
                 ]),
             handler: { try await $0.storeFile($1) }),
         Route(
@@ -39,13 +40,15 @@ extension API {
     func storeFile(_ request: APIRequest) async throws -> Response {
         let query = try request.query(["name", "ttl"])
         guard let seconds = Int(query["ttl"] ?? "86400"), (1...Limits.horizonSeconds).contains(seconds) else {
-            throw Problem.invalid("?ttl", "must be 1...\(Limits.horizonSeconds) seconds, got \(quoted(query["ttl"] ?? ""))")
+            throw Problem.invalid(
+                "?ttl", "must be 1...\(Limits.horizonSeconds) seconds, got \(quoted(query["ttl"] ?? ""))")
         }
         if let name = query["name"], !(1...Limits.keyBytes).contains(name.utf8.count) {
             throw Problem.invalid("?name", "must be 1...\(Limits.keyBytes) bytes, got \(name.utf8.count)")
         }
         if let coding = request.headers[.contentEncoding], coding.lowercased() != "identity" {
-            throw Problem(.unsupportedMediaType, "cannot read Content-Encoding \(quoted(coding)): send the file as it is")
+            throw Problem(
+                .unsupportedMediaType, "cannot read Content-Encoding \(quoted(coding)): send the file as it is")
         }
         guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(limit: Limits.fileBytes) }
         var file = StoredFile(request.body, name: query["name"])

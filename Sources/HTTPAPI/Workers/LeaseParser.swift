@@ -220,7 +220,8 @@ struct LeaseParser {
         if !members.met.contains("lease") { reader.report(pointer + "/lease", "is required") }
         let ends = members.met.filter { $0 != "lease" }
         if ends.count != 1 {
-            reader.report(pointer, "must have one of \"result\", \"error\", \"wait\" and \"release\", got \(ends.count)")
+            reader.report(
+                pointer, "must have one of \"result\", \"error\", \"wait\" and \"release\", got \(ends.count)")
         }
         guard let lease, let outcome else { return nil }
         return (lease, outcome)

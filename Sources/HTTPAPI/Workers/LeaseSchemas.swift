@@ -51,7 +51,9 @@ extension Schemas {
     static let leaseOutcomes = some(
         [
             "type": "object", "additionalProperties": false, "required": ["lease"],
-            "oneOf": [["required": ["result"]], ["required": ["error"]], ["required": ["release"]], ["required": ["wait"]]],
+            "oneOf": [
+                ["required": ["result"]], ["required": ["error"]], ["required": ["release"]], ["required": ["wait"]],
+            ],
             "properties": [
                 "lease": lease, "result": described([:], "Any JSON."), "error": leaseError, "wait": leaseWait,
                 "release": ["const": true, "description": "It was not begun, or is to begin anew."],
@@ -108,18 +110,20 @@ extension Schemas {
         "leases": array(
             object([
                 "lease": lease,
-                "task": object([
-                    "id": uuid, "task_type": string, "queue": string, "priority": count,
-                    "payload": described([:], "As it was sent."), "run": count, "attempt": count,
-                    "token": described(
-                        string, "Ordered by its numbers: hand it to systems that can refuse what is older."),
-                    "timeout": described(number, "Seconds that the attempt may take."),
-                    "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
-                    "submitted_by": nullable(string), "parents": array(["type": "object"]),
-                    "checkpoint": described([:], "What an earlier attempt has left for this one."),
-                    "awaited": described(array(parent), "What earlier attempts have waited for, and how that ended."),
-                    "paged_parents": described(boolean, "All its parents are at /api/tasks/{id}/parents."),
-                ], optional: ["awaited", "paged_parents"]),
+                "task": object(
+                    [
+                        "id": uuid, "task_type": string, "queue": string, "priority": count,
+                        "payload": described([:], "As it was sent."), "run": count, "attempt": count,
+                        "token": described(
+                            string, "Ordered by its numbers: hand it to systems that can refuse what is older."),
+                        "timeout": described(number, "Seconds that the attempt may take."),
+                        "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
+                        "submitted_by": nullable(string), "parents": array(["type": "object"]),
+                        "checkpoint": described([:], "What an earlier attempt has left for this one."),
+                        "awaited": described(
+                            array(parent), "What earlier attempts have waited for, and how that ended."),
+                        "paged_parents": described(boolean, "All its parents are at /api/tasks/{id}/parents."),
+                    ], optional: ["awaited", "paged_parents"]),
             ])),
         "stop": described(
             array(object(["lease": lease, "reason": words(StoppedLease.Reason.allCases.map(\.name))])),

@@ -10,7 +10,8 @@ extension Route {
         Route(
             method: .post, path: "/api/workflows/{id}/retry", scope: .submit,
             operation: Operation(
-                id: "retryWorkflow", summary: "Runs again what has not completed, and what was undone. The rest goes on.",
+                id: "retryWorkflow",
+                summary: "Runs again what has not completed, and what was undone. The rest goes on.",
                 parameters: [.workflow], body: "WorkflowRetry", isBodyOptional: true,
                 answers: [.init(status: 202, description: "It goes on.", schema: "WorkflowState")],
                 problems: [
@@ -82,14 +83,17 @@ extension API {
         case .completed, .ended:
             Problem(.alreadyFinished, "workflow \(id) is \(root?.status.name ?? "over"): submit it again", id: id)
         case .notEnded:
-            Problem(.wrongState, "workflow \(id) has no failed step, or is undoing its steps: ask when it has ended", id: id)
+            Problem(
+                .wrongState, "workflow \(id) has no failed step, or is undoing its steps: ask when it has ended", id: id
+            )
         case .beyondMending where root.map({ $0.run > Limits.workflowMends }) ?? false:
             Problem(.wrongState, "workflow \(id) was retried \(Limits.workflowMends) times: submit it again", id: id)
         case .beyondMending: gone
         case .noSuchFailure:
             Problem.invalid("/tasks", "names a step that the workflow does not have, or that has not failed")
         case .full:
-            Problem(.full, "the node that owns workflow \(id) has no room for more open tasks", headers: [.retryAfter: "1"])
+            Problem(
+                .full, "the node that owns workflow \(id) has no room for more open tasks", headers: [.retryAfter: "1"])
         default: Problem.unavailable("workflow \(id) is changing: try again")
         }
     }

@@ -7,7 +7,9 @@ import ApusTaskLedger
 extension WorkflowParser {
     mutating func draft(_ known: [String: TaskID]) -> WorkflowDraft {
         if hasList, hasChain { report("/chain", "\"tasks\" is given too: give one of them") }
-        if tasks.isEmpty, errors.isEmpty, !isLast { report(hasChain ? "/chain" : "/tasks", "must have at least one task") }
+        if tasks.isEmpty, errors.isEmpty, !isLast {
+            report(hasChain ? "/chain" : "/tasks", "must have at least one task")
+        }
         if var last = gathered {
             let needed = Set(tasks.flatMap(\.needs))
             let leaves = tasks.map(\.ref).filter { !needed.contains($0) }
@@ -68,7 +70,9 @@ extension WorkflowParser {
         if groups.count > Limits.workflowGroups { report("/tasks", WorkflowDraft.groupRule) }
         for task in tasks {
             if task.group != nil, task.compensation != nil {
-                report(task.pointer + "/compensate", "a step of a group cannot have it: let the one that joins them undo all")
+                report(
+                    task.pointer + "/compensate",
+                    "a step of a group cannot have it: let the one that joins them undo all")
             }
             guard let awaited = task.afterGroup else {
                 if task.patience != nil { report(task.pointer + "/wait_at_most", "\"after_group\" names no group") }
@@ -76,7 +80,8 @@ extension WorkflowParser {
             }
             if task.group != nil { report(task.pointer + "/group", "a step that waits for a group cannot be in one") }
             if task.spec?.isWait == true {
-                report(task.pointer + "/after_group", "a task that a client completes cannot have it: put a step between")
+                report(
+                    task.pointer + "/after_group", "a task that a client completes cannot have it: put a step between")
             }
             // Its steps may come later: by a part, or by a step that it depends on.
             if !groups.contains(awaited), !isExtension, !hasMore, task.needs.isEmpty {

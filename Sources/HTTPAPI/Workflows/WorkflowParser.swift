@@ -214,7 +214,8 @@ struct WorkflowParser {
                 if position == Limits.workflowTasks {
                     report(
                         pointer,
-                        "must have at most \(Limits.workflowTasks) tasks: put more into a \"group\", and send them in parts")
+                        "must have at most \(Limits.workflowTasks) tasks: put more into a \"group\", and send them in parts"
+                    )
                 }
                 continue
             }

@@ -59,10 +59,15 @@ extension Route {
                 summary:
                     "Adds tasks to a workflow that is not over: all of them, or none. Refs that it has are not added again.",
                 parameters: [.workflow, .traceParent, .declared], body: "MoreTasks",
-                answers: [.init(status: 202, description: "These tasks, and all outside of groups, by ref.", schema: "ExtendedWorkflow")],
+                answers: [
+                    .init(
+                        status: 202, description: "These tasks, and all outside of groups, by ref.",
+                        schema: "ExtendedWorkflow")
+                ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound,
-                    .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes, .olderMember,
+                    .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes,
+                    .olderMember,
                 ]),
             handler: { try await $0.extendWorkflow($1) }),
         Route(

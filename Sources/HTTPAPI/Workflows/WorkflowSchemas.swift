@@ -132,24 +132,26 @@ extension Schemas {
         ),
     ])
 
-    static let workflowState = object([
-        "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
-        "on_task_failure": words(["stop", "continue", "pause"]), "cancel_requested": boolean,
-        "failed_by": described(nullable(string), "The task by which it fails."), "created_at": time,
-        "finished_at": nullable(time), "error": nullable(failure),
-        "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
-        "progress": workflowSteps,
-        "tasks": array(
-            object([
-                "ref": string, "id": uuid, "role": workflowRole, "task_type": string,
-                "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
-                "started_at": nullable(time), "finished_at": nullable(time), "error": nullable(failure),
-                "group": string, "after_group": string,
-            ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
-        "groups": described(
-            array(object(["name": string, "steps": workflowSteps])),
-            "Of each only \(Limits.toldOfGroup) steps are in tasks, those that have failed first."),
-    ], optional: ["groups"])
+    static let workflowState = object(
+        [
+            "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
+            "on_task_failure": words(["stop", "continue", "pause"]), "cancel_requested": boolean,
+            "failed_by": described(nullable(string), "The task by which it fails."), "created_at": time,
+            "finished_at": nullable(time), "error": nullable(failure),
+            "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
+            "progress": workflowSteps,
+            "tasks": array(
+                object(
+                    [
+                        "ref": string, "id": uuid, "role": workflowRole, "task_type": string,
+                        "status": status, "depends_on": array(string), "attempt": count, "worker": nullable(string),
+                        "started_at": nullable(time), "finished_at": nullable(time), "error": nullable(failure),
+                        "group": string, "after_group": string,
+                    ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
+            "groups": described(
+                array(object(["name": string, "steps": workflowSteps])),
+                "Of each only \(Limits.toldOfGroup) steps are in tasks, those that have failed first."),
+        ], optional: ["groups"])
 
     static let workflowList = object([
         "workflows": array(

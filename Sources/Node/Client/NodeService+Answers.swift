@@ -100,7 +100,8 @@ extension TaskRecord {
         let open = openParents
         if isSuspended {
             let names = awaited.filter(\.isOpen).map { $0.signal.map { "the signal \"\($0)\"" } ?? "task \($0.id)" }
-            return names.count > 3 ? "\(names.count) tasks and signals" : names.joined(separator: awaitsAny ? " or " : " and ")
+            return names.count > 3
+                ? "\(names.count) tasks and signals" : names.joined(separator: awaitsAny ? " or " : " and ")
         }
         if open.isEmpty, awaitsGroup { return "the steps of the group \"\(spec.join?.group ?? "")\"" }
         if open.isEmpty, spec.isWait {

@@ -225,7 +225,8 @@ extension TaskOwner {
     /// The registry was emptied: what it had and this node still holds is to be written again.
     public mutating func rewriteOutcomes() {
         for index in ledgers.indices {
-            let apart = ledgers[index].apart.sorted { $0.key < $1.key }.flatMap(\.value)
+            let apart =
+                ledgers[index].apart.sorted { $0.key < $1.key }.flatMap(\.value)
                 + ledgers[index].leaving.joined() + ledgers[index].mendable.takeAll()
             let all = ledgers[index].archived + ledgers[index].archivedLetters.map(\.id) + apart
             ledgers[index].archived = []

@@ -63,9 +63,12 @@ extension TaskOwner {
         let known = Set(owned.letters.map(\.id))
         guard letters.isSubset(of: known) else { return "\(letters.subtracting(known)) are no dead letters" }
         var kept = Set(owned.unwritten).union(owned.archived).union(letters)
+        kept.formUnion(owned.leaving.joined())
+        kept.formUnion(owned.primary.state.sortedIDs.filter(owned.mendable.has))
         for (root, steps) in owned.apart {
             guard let index = index(of: owned.primary.id),
-                steps.allSatisfy({ owned.primary.state[$0].map { isHeldByWorkflow($0, in: index) } == true })
+                mayBeMended(root, in: index)
+                    || steps.allSatisfy({ owned.primary.state[$0].map { isHeldByWorkflow($0, in: index) } == true })
             else {
                 return "steps of \(root) stay apart, and it does not need them"
             }
@@ -86,6 +89,7 @@ extension TaskOwner {
         for record in owned.primary.state.tasks where owned.inheritance?.isAhead(record) != true {
             var times = [leases.workers[record.id]?.alarm]
             if !record.status.isFinal { times += [record.expires, record.status == .scheduled ? record.due : nil] }
+            times += [record.patienceEnd, record.lacksExpiry ? record.enqueuedAt : nil]
             for time in times.compactMap(\.self) { reasons.insert("\(record.id) \(time)") }
         }
         return alarms.subtracting(reasons).min().map { "nothing is to be seen of \($0)" }

@@ -47,7 +47,9 @@ public struct Suspension: Hashable, Sendable {
     /// What no reader of the ledger takes; nil: there is nothing.
     public var excess: String? {
         if let delay, delay > Limits.horizonMilliseconds { return "it waits for more than a year" }
-        if awaited.count > Limits.awaited { return "it waits for \(awaited.count) things, \(Limits.awaited) is the most" }
+        if awaited.count > Limits.awaited {
+            return "it waits for \(awaited.count) things, \(Limits.awaited) is the most"
+        }
         if delay == nil, awaited.isEmpty { return "it waits for no time, task or signal" }
         if let count = checkpoint?.count, count > Limits.checkpointBytes {
             return "its checkpoint has \(count) bytes, \(Limits.checkpointBytes) is the most"
@@ -124,7 +126,9 @@ extension TaskRecord {
     }
 
     fileprivate func objection(to suspension: Suspension) -> String? {
-        if spec.delivery == .atMostOnce { return "it may be started only once, and the next attempt would be a second start" }
+        if spec.delivery == .atMostOnce {
+            return "it may be started only once, and the next attempt would be a second start"
+        }
         if suspension.awaited.contains(where: { $0.id == id }) { return "it waits for itself" }
         return awaited(after: suspension).count > Limits.awaited
             ? "one run may wait for \(Limits.awaited) different tasks and signals" : nil

@@ -42,7 +42,8 @@ extension TaskOwner {
         let groups = ledgers[index].workflows[root]?.groups ?? []
         let parts = members.compactMap(\.spec.workflow)
         guard !record.status.isFinal, record.failedBy == nil, !record.isCancelRequested,
-            parts.allSatisfy(\.isStep), members.contains(where: { !$0.status.isFinal }) || groups.contains(where: \.hasWork)
+            parts.allSatisfy(\.isStep),
+            members.contains(where: { !$0.status.isFinal }) || groups.contains(where: \.hasWork)
         else { return .over }
         let grouped = specs.compactMap(\.group)
         guard groups.reduce(grouped.count, { $0 + $1.members.count }) <= Limits.groupedSteps,

@@ -115,7 +115,8 @@ extension TaskOwner {
     private mutating func mendGroups(of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool {
         var rest = stepsAtOnce
         for name in ledgers[index].workflows[root]?.groups.map(\.name) ?? [] {
-            while let id = ledgers[index].workflows[root]?.group(name).flatMap({ $0.unsuccessful(after: $0.mendedUpTo) }),
+            while let id = ledgers[index].workflows[root]?.group(name).flatMap({ $0.unsuccessful(after: $0.mendedUpTo) }
+            ),
                 let step = ledgers[index].primary.state[id]
             {
                 guard rest > 0, mayRunAgain(step), !ledgers[index].primary.isCongested else { return false }

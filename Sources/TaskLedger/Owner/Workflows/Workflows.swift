@@ -174,7 +174,8 @@ extension TaskOwner {
             let ended = Set(members.filter { $0.status.isFinal && owner.isTellable($0) }.map(\.id))
             let hasEnded = { (record: TaskRecord) in ended.contains(record.id) }
             let tolerated = toleratedFailures(steps)
-            let failed = steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
+            let failed =
+                steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
                 + owner.groupFailures(of: root, in: index)
             var isStopping = record.failedBy != nil || record.isCancelRequested
             if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { ends($0, before: $1) }) {
@@ -301,7 +302,9 @@ extension TaskOwner {
             on owner: inout TaskOwner
         ) {
             let status: TaskStatus = !isFailed ? .completed : record.isCancelRequested ? .cancelled : .failed
-            let first = record.failedBy.flatMap { owner.ledgers[index].primary.state[$0] } ?? failed.min { ends($0, before: $1) }
+            let first =
+                record.failedBy.flatMap { owner.ledgers[index].primary.state[$0] }
+                ?? failed.min { ends($0, before: $1) }
             var message = first.map { step in
                 "step \"\(step.spec.workflow?.ref ?? "")\" (\(step.id)) is \(step.status.name)"
                     + (step.failure.map { ": \($0.type)" } ?? "")
