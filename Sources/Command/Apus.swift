@@ -36,7 +36,8 @@ struct Apus: AsyncParsableCommand {
                     Status.self, Top.self, Submit.self, Get.self, Why.self, Events.self, List.self, Cancel.self,
                     Retry.self,
                     DeadLetters.self, Workflow.self, Schedule.self, Workers.self, Queues.self, Publish.self,
-                    Subscriptions.self, KeyVerb.self, TokenVerb.self, LogLevel.self, Dismiss.self, Recover.self,
+                    Subscriptions.self, Backup.self, Restore.self, Apply.self, KeyVerb.self, TokenVerb.self,
+                    LogLevel.self, Dismiss.self, Recover.self,
                 ]),
             CommandGroup(name: "One node:", subcommands: [NodeVerb.self, JournalVerb.self]),
         ])

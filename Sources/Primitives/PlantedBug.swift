@@ -248,6 +248,8 @@ package enum PlantedBug: String, CaseIterable, Sendable {
     case cancelTakesAll = "cancel-takes-all"
     /// Who lists tasks is not told whose changed owners meanwhile, and were looked at by nobody.
     case listsMissMovers = "lists-miss-movers"
+    /// A page of a backup ends where the first ledger stopped, though another one came less far.
+    case exportOutrunsLedger = "export-outruns-ledger"
     /// Asked for an earlier time, a node tells of the present.
     case presentForPast = "present-for-past"
     /// A dead letter that is purged is only taken from the list.

@@ -91,6 +91,13 @@ public protocol ClusterService: Sendable {
     /// How far these workflows are. Those whose owners do not tell are left out.
     func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding]
 
+    /// One page of a backup.
+    ///
+    /// - Parameter cursor: `next` of the page before, from any node; nil: the first page.
+    func export(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage
+    /// Takes in whole lines of a backup. Returns when they are committed.
+    func restore(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport
+
     /// Gives tasks to a worker: a program outside of the cluster that runs them.
     func lease(_ request: LeaseRequest) async -> LeaseAnswer
     /// How such a worker's attempts ended: the verdicts stand in the order of the outcomes. Returns when they are committed.

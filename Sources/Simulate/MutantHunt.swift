@@ -51,6 +51,7 @@ struct MutantHunt {
         "worker-not-heard": ["workers=4", "long=20"],
         "worker-not-watched": ["workers=4", "crash=1000"],
         "worker-once-again": ["workers=4", "once=60"],
+        "export-outruns-ledger": ["looks=20", "load=400", "intensity=5", "power-loss=0"],
         "lists-miss-movers": ["looks=200", "latency=20000", "leave=1000", "intensity=160"],
         "told-while-resting": ["isolate=1000", "intensity=160", "looks=200", "load=80"],
     ]

@@ -21,6 +21,9 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case sweep = 16
     case keyed = 17
     case ship = 18
+    case export = 81
+    case recognize = 82
+    case restore = 83
     case groups = 19
     case order = 20
     case recall = 21

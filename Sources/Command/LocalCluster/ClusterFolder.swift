@@ -33,6 +33,8 @@ struct ClusterFolder: Sendable {
     var redisFolder: String { path + "/redis" }
     /// Shared by the nodes: what one handler writes, another one can read.
     var workFolder: String { path + "/work" }
+    /// `down --wipe` leaves it.
+    var backupFolder: String { path + "/backups" }
     func folder(_ node: ClusterState.Node) -> String { path + "/" + node.name }
     func log(_ node: ClusterState.Node) -> String { folder(node) + "/log" }
     func data(_ node: ClusterState.Node) -> String { folder(node) + "/data" }

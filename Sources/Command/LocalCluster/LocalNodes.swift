@@ -76,6 +76,7 @@ struct LocalNodes {
         if !isSaid(.callbackSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {
             arguments += [NodeSetting.callbackSecrets.flag, home.secretsFile]
         }
+        if !isSaid(.backups) { arguments += [NodeSetting.backups.flag, home.backupFolder] }
         for (key, value) in (node.settings ?? [:]).sorted(by: { $0.key < $1.key }) { arguments += ["--" + key, value] }
         return arguments
     }

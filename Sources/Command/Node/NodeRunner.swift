@@ -62,16 +62,18 @@ struct NodeRunner {
         let renewals = Task { [logger] in await https?.run(logger) }
         defer { renewals.cancel() }
         let outbound = try OutboundHTTP(reach: settings.outbound)
+        let backups = BackupHandler(folder: settings.backups, client: outbound, secrets: settings.secrets)
         let node: Node
         do {
             node = try Node(
                 try await configuration(seeds, https), registry: settings.registry,
-                handlers: Self.handlers(settings, outbound, outside: NodeVerb.attemptProgram), lock: lock,
+                handlers: Self.handlers(settings, outbound, outside: NodeVerb.attemptProgram) + [backups], lock: lock,
                 logger: logger)
         } catch {
             await outbound.shutdown()
             throw error is Door.Refusal ? CommandFailure("this node does not start: \(error)", code: 78) : error
         }
+        backups.connect(to: node.service)
         var limits = ServerSettings()
         // Two addresses share them.
         let addresses = settings.readOnly == nil ? 1 : 2

@@ -11,6 +11,7 @@ enum NodeSetting: String, CaseIterable, Sendable {
     case publicURL = "public-url"
     case data
     case work
+    case backups
     case registry
     case seeds
     case cluster

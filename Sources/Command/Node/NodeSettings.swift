@@ -33,6 +33,8 @@ struct NodeSettings: Equatable, Sendable {
     var data: String
     /// Where handlers read and write files: `work` in the data folder, if it is not said.
     var work: String
+    /// Where schedules write backups: `backups` in the data folder, if it is not said.
+    var backups: String
     /// Nil: members are found by seeds, results are kept by the nodes only.
     var registry: RedisURL?
     /// The file that has its address.
@@ -116,6 +118,7 @@ extension NodeSettings {
         advertise = reader.advertised(standard: peer.host)
         data = reader.folder(.data, standard: "apus-data/\(name)")
         work = reader.folder(.work, standard: data + "/work")
+        backups = reader.folder(.backups, standard: data + "/backups")
         (registryFile, registry) = reader.registry()
         seeds = reader.list(.seeds, "HOST:PORT") { Address($0).flatMap { $0.port > 0 ? $0 : nil } }
         cluster = reader.value(.cluster, standard: "default", "1 to 63 of a-z 0-9 . _ -, the first a letter or digit") {
@@ -197,6 +200,7 @@ extension NodeSettings {
             case .advertise: (setting, advertise)
             case .data: (setting, data)
             case .work: (setting, work)
+            case .backups: (setting, backups)
             case .registry: (setting, registryFile ?? registry?.description ?? "-")
             case .seeds: (setting, seeds.isEmpty ? "-" : seeds.map(\.description).joined(separator: ","))
             case .cluster: (setting, cluster)

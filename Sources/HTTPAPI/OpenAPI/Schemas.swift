@@ -9,7 +9,7 @@ enum Schemas {
 
     private static let subjects: [[String: JSONValue]] = [
         ofTasks, ofDeadLetters, ofErrors, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps, ofLeases, ofTaskTypes,
-        ofCluster, ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
+        ofCluster, ofBackups, ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
         ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]
 

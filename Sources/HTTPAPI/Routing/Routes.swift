@@ -5,7 +5,7 @@ extension Route {
     /// All there is.
     static let all: [Route] =
         tasks + changes + errors + letters + workflows + queues + topics + schedules + apps + leases + taskTypes
-        + cluster + watching + past + node + nodes + clusterKey + tokens + documentation + metrics
+        + cluster + backups + watching + past + node + nodes + clusterKey + tokens + documentation + metrics
 
     private static let documentation: [Route] = [
         Route(

@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import HTTPTypes
 
@@ -45,7 +46,10 @@ extension Problem {
 
     /// With the cure for those whose first worker is still to come.
     static func unknownTypes(_ types: [String], nearest: String?) -> String {
-        "no node has a handler for \(types.map { quoted($0) }.joined(separator: ", "))"
+        guard !types.contains(TaskSpec.backupType) else {
+            return "only a schedule can have the type \(TaskSpec.backupType); GET /api/export makes a backup now"
+        }
+        return "no node has a handler for \(types.map { quoted($0) }.joined(separator: ", "))"
             + (nearest.map { ", did you mean \"\($0)\"? " } ?? ". ")
             + "A type that is declared in code is taken before its first worker: name it in the header Apus-Declared, as "
             + "typed calls of the libraries do"

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 
@@ -135,7 +136,7 @@ struct SubmissionParser {
             return reader.report(
                 pointer, "must be 1...\(Limits.nameBytes) bytes without control characters, got \(quoted(type))")
         }
-        guard !type.hasPrefix(TaskSpec.reservedTypes) else {
+        guard !type.hasPrefix(TaskSpec.reservedTypes) || type == TaskSpec.backupType else {
             return reader.report(
                 pointer,
                 "types that begin with \"\(TaskSpec.reservedTypes)\" are the cluster's own, got \(quoted(type))")

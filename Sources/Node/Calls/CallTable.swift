@@ -38,6 +38,8 @@ enum CallTable {
         Row(.visit), Row(.finish), Row(.note), Row(.expect), Row(.ready), Row(.types),
         // Large results.
         Row(.keep), Row(.read), Row(.scrub), Row(.needed), Row(.doubt), Row(.mending),
+        // Backups.
+        Row(.export), Row(.recognize), Row(.restore),
         // The past.
         Row(.sheets), Row(.sheetPart), Row(.sums), Row(.ended), Row(.hidden),
         // The cluster.

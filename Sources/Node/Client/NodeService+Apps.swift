@@ -12,7 +12,7 @@ extension NodeService {
         var schedules: [ScheduleSettings] = []
         for schedule in draft.schedules {
             let type = schedule.task.type
-            guard known.contains(type) else {
+            guard known.contains(type) || type == TaskSpec.backupType else {
                 return .unknownTaskType(
                     type, schedule: schedule.name, nearest: nearestName(to: type, among: known.sorted()))
             }

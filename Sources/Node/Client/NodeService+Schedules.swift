@@ -8,7 +8,7 @@ import ApusViews
 extension NodeService {
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
         let known = await taskTypes(for: [draft.task.type])
-        guard known.contains(draft.task.type) else {
+        guard known.contains(draft.task.type) || draft.task.type == TaskSpec.backupType else {
             return .unknownTaskType(nearest: nearestName(to: draft.task.type, among: known))
         }
         guard draft.task.callbackURL == nil || signsCallbacks else { return .callbackUnsigned }

@@ -65,7 +65,7 @@ extension NodeService {
 
 extension Limits {
     /// Which settings and questions a node can read beyond those of its first versions: all up to this number.
-    static let vocabulary = vocabularyOfPast
+    static let vocabulary = vocabularyOfBackups
     static let vocabularyOfApps: UInt64 = 1
     static let vocabularyOfTokens: UInt64 = 2
     /// The questions about the past, errors and the steps of workflows.

@@ -122,6 +122,8 @@ struct TaskMeter: Sendable {
                     // Of the attempt that was asked to stop, if there was one.
                     if let token = record.finalToken { attemptEnded(record, token, .interrupted, at: end) }
                     ended(record, .cancelled)
+                // It arrived, and perhaps ended, in another cluster or long ago.
+                case .restored: break
                 case .expired(let id, _):
                     if let record = task(id) { ended(record, .expired) }
                 case .dependencyEnded(let id, _, _, _):

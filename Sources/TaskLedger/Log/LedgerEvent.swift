@@ -35,6 +35,8 @@ public struct LedgerEntry: Hashable, Sendable {
 public enum LedgerEvent: Hashable, Sendable {
     // Beside the others it is large, and entries are moved about a lot.
     indirect case accepted(Acceptance)
+    /// A task or a workflow from a backup, as it is from now on. See `Restoring`.
+    indirect case restored(TaskRecord)
     /// An executor was given the task under a token. To a slot of the owner itself this is also the start.
     case leased(TaskID, Lease)
     /// The executor began the attempt.
@@ -80,6 +82,7 @@ public enum LedgerEvent: Hashable, Sendable {
     public var task: TaskID? {
         switch self {
         case .accepted(let acceptance): acceptance.id
+        case .restored(let record): record.id
         case .acceptedTogether(let acceptances): acceptances.first?.id ?? TaskID(high: 0, low: 0)
         case .workflowFailing(let id, _, _), .workflowEnded(let id, _, _, _): id
         case .leased(let id, _), .started(let id, _, _), .saved(let id, _, _), .completed(let id, _, _, _, _),
@@ -105,6 +108,7 @@ public enum LedgerEvent: Hashable, Sendable {
     public var cost: Int {
         switch self {
         case .accepted(let acceptance): 160 + acceptance.spec.cost
+        case .restored(let record): record.cost
         case .calledBack(_, let acceptance): 176 + acceptance.spec.cost
         case .acceptedTogether(let acceptances): acceptances.reduce(0) { $0 + 160 + $1.spec.cost }
         case .workflowEnded(_, _, let failure, _): 64 + (failure?.message.utf8.count ?? 0)

@@ -110,6 +110,7 @@ public struct LedgerState: Sendable {
         case .accepted(let acceptance):
             guard !has(acceptance.id) else { return }
             accept(acceptance)
+        case .restored(let record): restore(record)
         case .acceptedTogether(let acceptances):
             for acceptance in acceptances where !has(acceptance.id) { accept(acceptance) }
         case .bound(let bindings):
@@ -142,6 +143,18 @@ public struct LedgerState: Sendable {
         if PlantedBug.isActive(.keyNotBound) { return }
         #endif
         if let binding = acceptance.binding { keys.bind(binding, at: acceptance.enqueuedAt) }
+    }
+
+    /// A known task stays as it is. Only the opening of a workflow gives way, to its closing.
+    private mutating func restore(_ told: TaskRecord) {
+        guard tasks.look(told.id, { $0.awaitsSteps }) != false else { return }
+        if let opened = tasks.remove(told.id) { uncount(opened) }
+        var record = told
+        if let key = record.spec.orderingKey, !record.status.isFinal {
+            record.ordinal = lanes.join(record.id, key)
+            if lanes.isFirst(record.id, of: key) { record.unblock() } else { record.block() }
+        }
+        add(record)
     }
 
     private mutating func change(_ id: TaskID, by event: LedgerEvent) {

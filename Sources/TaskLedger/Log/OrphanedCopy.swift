@@ -55,6 +55,9 @@ public struct OrphanedCopy: Sendable {
     /// Of what the copy of a ledger may have missed (`TaskOwner.markMissed`).
     static func missed(by ledger: LedgerID) -> KeyName { KeyName(key: "\(markPrefix)missed/\(ledger)") }
 
+    /// Of a ledger that waits for more of a backup (`TaskOwner.awaitsRestoredParents`).
+    static func restoring(_ ledger: LedgerID) -> KeyName { KeyName(key: "\(markPrefix)restoring/\(ledger)") }
+
     static func isMark(_ name: KeyName) -> Bool { name.key.hasPrefix(markPrefix) }
 
     private static let markPrefix = TaskSpec.reserved + "bequest/"

@@ -95,6 +95,7 @@ extension TaskOwner {
 
     /// Nobody knows the parent, and everybody who might was asked.
     public mutating func parentUnknown(_ parent: TaskID, at now: Instant, timestamp: Timestamp) {
+        guard !awaitsRestoredParents(at: now) else { return }
         guard task(parent) == nil, parents.noteUnknown(parent, at: now) else { return }
         dependencyEnded(parent, ParentOutcome(end: .lost), timestamp: timestamp)
     }

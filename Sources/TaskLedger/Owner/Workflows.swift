@@ -104,6 +104,7 @@ extension TaskOwner {
             guard let index = index(of: root), let record = ledgers[index].primary.state[root], !record.status.isFinal,
                 case .root(let plan) = record.spec.workflow?.role
             else { continue }
+            if record.awaitsSteps, !record.isCancelRequested { continue }
             Advance(
                 root: root, plan: plan, index: index, now: now, timestamp: timestamp, microseconds: microseconds
             ).carryOut(on: &self)

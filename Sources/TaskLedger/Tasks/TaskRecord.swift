@@ -25,6 +25,8 @@ public struct TaskRecord: Hashable, Sendable {
     public package(set) var isBehind = false
     /// There is a task that tells of the end of this run. See `Callbacks`.
     public package(set) var isCalledBack = false
+    /// It is a workflow from a backup, and not all of its tasks have come. See `Restoring`.
+    public package(set) var isBeingRestored = false
     /// Its place among the tasks with the same ordering key; 0: it has none.
     public package(set) var ordinal: UInt64 = 0
     /// How the tasks ended that it depends on, in the order of `spec.dependencies.parents`; nil: not known yet.
@@ -146,6 +148,7 @@ public struct TaskRecord: Hashable, Sendable {
         case .accepted, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten, .retried, .resultMoved,
             .calledBack:
             break
+        case .restored: break
         case .workflowFailing(_, let step, _):
             failedBy = step
         case .workflowEnded(_, let status, let failure, let at):

@@ -18,12 +18,13 @@ extension ByteWriter {
     public mutating func ledgerEvent(_ value: LedgerEvent) {
         uint8(value.tag)
         if case .accepted(let acceptance) = value { return self.acceptance(acceptance) }
+        if case .restored(let record) = value { return taskRecord(record) }
         if case .acceptedTogether(let all) = value { return array(all) { $0.acceptance($1) } }
         if case .bound(let bindings) = value { return array(bindings) { $0.keyBinding($1) } }
         guard let task = value.task else { preconditionFailure("an event of no task") }
         taskID(task)
         switch value {
-        case .accepted, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten:
+        case .accepted, .restored, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten:
             break
         case .calledBack(_, let acceptance):
             self.acceptance(acceptance)
@@ -128,6 +129,7 @@ extension ByteReader {
             .workflowEnded(
                 try taskID(), try finalStatus(),
                 try optional { (reader) throws(WireError) in try reader.taskFailure() }, at: try timestamp())
+        case 40: .restored(try taskRecord())
         case 15: .bound(try keyBindings())
         case 25: .resultMoved(try taskID(), try attemptToken(), to: try resultHolders())
         case 27: .saved(try taskID(), try attemptToken(), try checkpoint())
@@ -162,6 +164,7 @@ extension LedgerEvent {
         case .workflowFailing: 23
         case .workflowEnded: 24
         case .resultMoved: 25
+        case .restored: 40
         case .bound: 15
         case .calledBack: 26
         case .saved: 27

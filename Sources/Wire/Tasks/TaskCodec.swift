@@ -124,6 +124,7 @@ extension ByteWriter {
         field(25, value.checkpoint, unless: []) { $0.byteString($1) }
         field(26, value.progress) { $0.taskProgress($1) }
         field(27, value.pardoned, unless: 0) { $0.varint(UInt64($1)) }
+        field(40, value.isBeingRestored, unless: false) { $0.bool($1) }
         endFields()
     }
 }
@@ -337,6 +338,7 @@ extension ByteReader {
         case 22: record.ordinal = try self.number(upTo: Limits.placeNumber, "place in an order")
         case 23: record.isBehind = try bool()
         case 24: record.isCalledBack = try bool()
+        case 40: record.isBeingRestored = try bool()
         case 25: record.checkpoint = try checkpoint()
         case 26: record.progress = try taskProgress()
         case 27: record.pardoned = try counter("pardoned interruptions")

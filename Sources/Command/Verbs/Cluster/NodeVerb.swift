@@ -64,6 +64,9 @@ struct NodeVerb: AsyncParsableCommand {
     @Option(help: "Folder where handlers read and write files. (default: work in the data folder)")
     var work: String?
 
+    @Option(help: "Folder where schedules write backups. (default: backups in the data folder)")
+    var backups: String?
+
     @Option(
         help: """
             redis://HOST:PORT/DATABASE, for discovery and results; rediss:// for TLS; or a file with such an address. \
@@ -203,7 +206,7 @@ struct NodeVerb: AsyncParsableCommand {
         let said: [NodeSetting: String?] = [
             .name: name, .http: http, .readOnly: readOnly, .publicURL: publicURL, .peer: peer, .gossip: gossip,
             .advertise: advertise, .httpCertificate: httpCertificate, .httpCertificateKey: httpCertificateKey,
-            .data: data, .work: work,
+            .data: data, .work: work, .backups: backups,
             .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .queues: queues, .sync: sync,
             .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,
             .clusterKey: clusterKey, .open: open,

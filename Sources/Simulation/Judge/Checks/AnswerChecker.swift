@@ -63,6 +63,7 @@ final class AnswerChecker: @unchecked Sendable {
         case .recall(let customer, let outcome, _, let asked):
             CancelAllChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)
                 .violation(after: outcome, isExcused: isExcused)
+        case .backup(let checker): checker.violation()
         case .revoked(let digest): judgeRevocation(of: digest)
         case .list(let customer, let page, let node, let asked):
             ListChecker(customer: customer, asked: asked, world: world, stage: stage, submissions: submissions)

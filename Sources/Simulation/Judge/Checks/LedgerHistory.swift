@@ -202,6 +202,7 @@ struct LedgerHistory {
             if let reason = history.waiting { return (.startedBlocked, "\(id) is leased, and \(reason)") }
             history.lease = lease.token
             history.leases.append(lease.token)
+        case .restored: return (.resurrected, "\(id) is restored, and no client has sent a backup")
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .calledBack, .bound:
             break
@@ -391,6 +392,7 @@ struct LedgerHistory {
         case .bound(let bindings):
             fold(17)
             for binding in bindings { fold(binding.task.low) }
+        case .restored: fold(40)
         case .cancelRequested: fold(9)
         case .cancelled: fold(10)
         case .expired: fold(11)

@@ -117,6 +117,7 @@ extension SimulationPlan {
         drawWishes(time)
         drawRecalls(time)
         drawLists(time)
+        drawBackups(time)
         drawKeyed(time)
         drawSettings()
         drawSchedules()
@@ -178,6 +179,12 @@ extension SimulationPlan {
         for _ in 0..<(options["looks"] * time / 60_000 + 3) / 4 {
             operations.append(drawOperation(.list, time, &random))
         }
+    }
+
+    /// Few, since each goes through all tasks.
+    private mutating func drawBackups(_ time: Int) {
+        var random = SeededGenerator(seed: seed, for: "backups of the run")
+        for _ in 0..<min(2, options["looks"]) { operations.append(drawOperation(.export, time, &random)) }
     }
 
     private mutating func drawKeyed(_ time: Int) {

@@ -81,6 +81,8 @@ package struct Operation: Hashable, Sendable {
         case recall
         /// Lists all tasks of a customer.
         case list
+        /// Makes a backup.
+        case export
         /// The history of a task, and why it does not run.
         case story
         /// The state of a task at an earlier time.

@@ -59,6 +59,8 @@ final class Clients: @unchecked Sendable {
         var pasts = 0
         /// Those that name nobody as missing.
         var wholeLists = 0
+        /// Those that have come to their last line.
+        var backups = 0
         var subscriptions = 0
     }
 
@@ -83,6 +85,8 @@ final class Clients: @unchecked Sendable {
         case recall(String, CancelAllOutcome, by: Int, asked: Instant)
         /// All tasks of this customer.
         case list(String, TaskPage, by: Int, asked: Instant)
+        /// The last page of a backup has come.
+        case backup(ExportChecker)
         /// The revocation of the token with this digest was answered.
         case revoked([UInt8])
         case story(TaskID, Result<TaskStory, Untold>, by: Int, asked: Instant)
@@ -162,6 +166,7 @@ final class Clients: @unchecked Sendable {
         case .status: askStatus(operation.node)
         case .change, .retry, .purge, .sweep, .recall, .story: wish(operation)
         case .list: list(operation)
+        case .export: export(operation)
         case .past: askForThePast(operation)
         case .workflow: submitWorkflow(operation)
         case .set, .pause, .limit: changeSettings(operation)

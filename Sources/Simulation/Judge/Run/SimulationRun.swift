@@ -427,6 +427,7 @@ package final class SimulationRun: @unchecked Sendable {
             "questions for the past": counters.pasts, "states in the past": answers.pasts,
             "states in the past of quiet times": answers.quietPasts, "pulses": answers.pulses.pulses,
             "lists of tasks": counters.wholeLists, "lines of the register": register?.lines.count ?? 0,
+            "backups": counters.backups,
             "completed in the history": register?.completed ?? 0,
             "outcomes of workers": workers?.finished ?? 0, "large results": world.largeResults,
             "ledgers destroyed": stage.excused.count,

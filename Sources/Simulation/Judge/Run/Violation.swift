@@ -10,6 +10,7 @@ package enum Property: String, CaseIterable, Sendable {
     case twoOutcomes = "two-outcomes"
     case wishUndone = "wish-undone"
     case falseList = "false-list"
+    case notExported = "not-exported"
     case impossibleOutcome = "impossible-outcome"
     case resurrected
     case keyTwice = "key-twice"
@@ -90,6 +91,7 @@ package enum Property: String, CaseIterable, Sendable {
         case .twoOutcomes: "a run of a task has two outcomes"
         case .wishUndone: "a new run, or a change, that was acknowledged is not there, or nobody has asked for it"
         case .falseList: "a list leaves out an open task, though it names nobody as missing, or has one twice"
+        case .notExported: "a backup lacks a task that was acknowledged before it began, and is still there"
         case .impossibleOutcome: "an outcome that nothing has brought about"
         case .resurrected: "a task is accepted again, or one is there that nobody submitted"
         case .falseKey: "a request is answered with the task of another idempotency key"

@@ -81,6 +81,8 @@ extension TaskOwner {
                 record(entry.event, in: index)
                 if isBequest { markBequeathed(acceptance, in: index, at: now) }
                 adopted.insert(acceptance.id)
+            // Its client sends it again, perhaps to another ledger.
+            case .restored: break
             // True at every node.
             case .bound: record(entry.event, in: index)
             case .acceptedTogether(let acceptances) where known == nil:

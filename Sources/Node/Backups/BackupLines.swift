@@ -1,0 +1,140 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+import Foundation
+
+/// Some lines of a backup, as `BackupWriter` wrote them. All are read before anything is done, so a damaged one changes nothing.
+struct BackupLines: Sendable {
+    struct Item: Sendable {
+        var entry: BackupEntry
+        /// Where it was.
+        var cluster: ClusterID
+        var ledger: LedgerID
+        var result: ArraySlice<UInt8>?
+    }
+
+    private(set) var settings: [BackupSetting] = []
+    private(set) var items: [Item] = []
+
+    private struct Line {
+        var kind: String?
+        var data: String?
+        var numbers: (version: Double?, checksum: Double?)
+        var result: Range<Int>?
+    }
+
+    /// - Parameter epoch: 1970, on the clock of this node.
+    init(_ bytes: [UInt8], epoch: Instant) throws(BackupFailure) {
+        var (start, number) = (0, 0)
+        // Where the file begins, if these lines have that.
+        var head: Int?
+        while start < bytes.count {
+            let end = bytes[start...].firstIndex(of: 0x0A) ?? bytes.count
+            defer { start = end + 1 }
+            number += 1
+            guard bytes[start..<end].contains(where: { $0 > 0x20 }) else { continue }
+            let line: Line
+            do throws(JSONError) {
+                line = try Self.line(bytes, start..<end)
+            } catch {
+                throw .invalid("line \(number)", "is no line of a backup: \(error.reason)")
+            }
+            if line.kind == "backup" { head = start }
+            if let problem = take(line, of: bytes, after: head.map { bytes[$0..<start] }, epoch) {
+                throw .invalid("line \(number)", problem)
+            }
+        }
+        keepOrder()
+    }
+
+    private static func line(_ bytes: [UInt8], _ range: Range<Int>) throws(JSONError) -> Line {
+        // Handlers may build their results around what was accepted.
+        var parser = JSONPullParser(bytes, in: range, maximumDepth: 4 * Limits.jsonDepth + 1)
+        var (line, isFirst) = (Line(), true)
+        guard try parser.peek() == .object else { throw parser.failure("expected an object") }
+        try parser.beginObject()
+        while let key = try parser.nextKey(isFirst: &isFirst) {
+            switch (key, try parser.peek()) {
+            case ("kind", .string): line.kind = try parser.string()
+            case ("data", .string): line.data = try parser.string()
+            case ("version", .number): line.numbers.version = try parser.number()
+            case ("crc32", .number): line.numbers.checksum = try parser.number()
+            case ("result", _): line.result = try parser.skipValue()
+            default: try parser.skipValue()
+            }
+        }
+        try parser.finish()
+        return line
+    }
+
+    /// - Parameter before: all of the file before this line; nil: its beginning is not here.
+    /// - Returns: what is wrong with it.
+    private mutating func take(
+        _ line: Line, of bytes: [UInt8], after before: ArraySlice<UInt8>?, _ epoch: Instant
+    ) -> String? {
+        switch line.kind {
+        case "more": return nil
+        case "backup":
+            return line.numbers.version == Double(BackupWriter.version)
+                ? nil : "is of another version than \(BackupWriter.version), which this node reads: upgrade the nodes"
+        case "end":
+            guard let before else { return nil }
+            var checksum = BackupChecksum()
+            checksum.update(before)
+            return line.numbers.checksum == Double(checksum.value)
+                ? nil : "has another checksum than the lines before it: some were changed or lost"
+        case "key", "task", "workflow", "workflow_end":
+            return Self.read(line, epoch) { (reader) throws(WireError) in
+                let (cluster, ledger) = (try reader.clusterID(), try reader.ledgerID())
+                items.append(
+                    Item(
+                        entry: try reader.backupEntry(), cluster: cluster, ledger: ledger,
+                        result: line.result.map { bytes[$0] }))
+            }
+        case let kind? where BackupSetting.kinds.contains(kind):
+            return Self.read(line, epoch) { (reader) throws(WireError) in
+                guard let setting = BackupSetting(try reader.settingsChange().operation) else {
+                    throw .invalid("setting")
+                }
+                settings.append(setting)
+            }
+        default: return "has no \"kind\" that this node knows: expected a line as GET /api/export writes it"
+        }
+    }
+
+    private static func read(
+        _ line: Line, _ epoch: Instant, _ take: (inout ByteReader) throws(WireError) -> Void
+    ) -> String? {
+        guard let data = line.data.flatMap({ Data(base64Encoded: $0) }) else { return "has no \"data\" in base64" }
+        do throws(WireError) {
+            guard data.count <= Limits.backupEntryBytes else { throw .tooLarge("data") }
+            let bytes = try ByteReader.unsealed([UInt8](data))
+            var head = ByteReader(bytes, now: epoch)
+            let format = try head.uint16()
+            guard (Format.first + 1...Format.current).contains(format) else { throw .invalid("format") }
+            var reader = ByteReader(bytes.dropFirst(2), now: epoch, format: format)
+            try take(&reader)
+            try reader.finish()
+            return nil
+        } catch {
+            return "has \"data\" that is damaged, or of a later version (\(error))"
+        }
+    }
+
+    /// Lines ascend by id. The order of an ordering key differs from that where the clocks of two nodes do, and after a retry by hand.
+    private mutating func keepOrder() {
+        let places = items.indices.filter { place in
+            guard case .task(let record) = items[place].entry else { return false }
+            return record.spec.orderingKey != nil
+        }
+        let sorted = places.map { items[$0] }.sorted { $0.entry.record?.ordinal ?? 0 < $1.entry.record?.ordinal ?? 0 }
+        for (place, item) in zip(places, sorted) { items[place] = item }
+    }
+}
+
+extension Limits {
+    /// One entry has to fit a message between nodes. The largest, a workflow with all its follow-ups, takes `workflowBytes`.
+    static let backupEntryBytes = frameBytes * 3 / 4
+}

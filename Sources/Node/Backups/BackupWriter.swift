@@ -1,0 +1,155 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+import Foundation
+
+/// Writes one page of a backup: lines of JSON, each with its `kind`.
+///
+/// `data` is what a restore reads, and the other members are for people. It has the bytes that nodes send each other, so each new field of
+/// a task is in it:
+///
+///     format (2 bytes) · a change of settings, or: cluster, ledger, entry · CRC-32C
+///
+/// Messages tell times as ages. Here all are ages as of 1970, so they mean the same after any time on a shelf.
+struct BackupWriter {
+    private enum Key: String, CodingKey {
+        case kind, version, cluster, name, key, id, workflow, queue, status, data, result, after
+        case settings, keys, tasks, workflows, crc32
+        case startedAt = "started_at"
+        case taskType = "task_type"
+        case missingResults = "missing_results"
+    }
+
+    /// Of the lines. It moves when an earlier reader would misread them.
+    static let version = 1
+
+    var cursor: BackupCursor
+    /// 1970, on the clock of this node.
+    private let epoch: Instant
+    private var json = JSONWriter(reserving: 1 << 16)
+
+    var byteCount: Int { json.bytes.count }
+
+    /// For the first page.
+    init(cluster: ClusterID, newest: TaskID, epoch: Instant, at now: Timestamp) {
+        cursor = BackupCursor(cluster: cluster, newest: newest)
+        self.epoch = epoch
+        line("backup") {
+            $0.put(.version, Self.version)
+            $0.put(.cluster, cluster.description)
+            $0.put(.startedAt, now)
+        }
+    }
+
+    /// For a later one.
+    init(_ cursor: BackupCursor, epoch: Instant) {
+        self.cursor = cursor
+        self.epoch = epoch
+        // That line could not count itself.
+        self.cursor.checksum.update(Self.more(cursor.text)[...])
+    }
+
+    private static func more(_ cursor: String) -> [UInt8] {
+        Array("{\"kind\":\"more\",\"after\":\"\(cursor)\"}\n".utf8)
+    }
+
+    private mutating func line(_ kind: String, _ members: (inout JSONObjectWriter<Key>) -> Void) {
+        json.object(Key.self) { object in
+            object.put(.kind, kind)
+            members(&object)
+        }
+        json.raw("\n".utf8)
+    }
+
+    /// As a text of JSON.
+    private func data(_ write: (inout ByteWriter) -> Void) -> Data {
+        var writer = ByteWriter(now: epoch, reserving: 256)
+        writer.uint16(Format.current)
+        write(&writer)
+        return Data(writer.sealed).base64EncodedData()
+    }
+
+    mutating func add(_ setting: BackupSetting) {
+        let data = data { $0.settingsChange(SettingsChange(id: 0, view: 0, operation: setting.operation)) }
+        cursor.counts.settings &+= 1
+        line(setting.kind) {
+            $0.put(.name, setting.name)
+            $0.put(.data) { $0.quoted(data) }
+        }
+    }
+
+    /// - Parameter result: the large result of its task, if that can be had.
+    mutating func add(_ entry: BackupEntry, of ledger: LedgerID, result: [UInt8]? = nil) {
+        let data = data { [cluster = cursor.cluster] writer in
+            writer.clusterID(cluster)
+            writer.ledgerID(ledger)
+            writer.backupEntry(entry)
+        }
+        // One line has to fit a request.
+        let result = result.flatMap { $0.count + data.count + 4096 <= Limits.bodyBytes ? $0 : nil }
+        if result == nil, entry.record?.result?.detached != nil { cursor.counts.missingResults &+= 1 }
+        line(count(entry)) { object in
+            if case .key(let binding) = entry {
+                object.put(.id, binding.task)
+                object.put(.key, binding.name.key)
+            } else {
+                object.put(.id, entry.record?.id ?? entry.place.id)
+            }
+            if let record = entry.record {
+                object.put(.taskType, record.spec.type)
+                object.put(.queue, record.spec.queue)
+                object.put(.status, record.status.name)
+            }
+            if case .step = entry { object.put(.workflow, entry.place.id) }
+            object.put(.data) { $0.quoted(data) }
+            // JSON has line ends only between its values.
+            if let result { object.put(.result) { $0.raw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) } }
+        }
+    }
+
+    /// - Returns: the kind of its line.
+    private mutating func count(_ entry: BackupEntry) -> String {
+        switch entry {
+        case .key:
+            cursor.counts.keys &+= 1
+            return "key"
+        case .task, .step:
+            cursor.counts.tasks &+= 1
+            return "task"
+        case .opening:
+            cursor.counts.workflows &+= 1
+            return "workflow"
+        case .closing: return "workflow_end"
+        }
+    }
+
+    mutating func finish(isLast: Bool) -> BackupPage {
+        cursor.checksum.update(json.bytes[...])
+        guard isLast else {
+            let next = cursor.text
+            json.raw(Self.more(next))
+            return BackupPage(lines: json.bytes, next: next)
+        }
+        let (counts, checksum) = (cursor.counts, cursor.checksum)
+        line("end") {
+            $0.put(.settings, counts.settings)
+            $0.put(.keys, counts.keys)
+            $0.put(.tasks, counts.tasks)
+            $0.put(.workflows, counts.workflows)
+            $0.put(.missingResults, counts.missingResults)
+            $0.put(.crc32, UInt64(checksum.value))
+        }
+        return BackupPage(lines: json.bytes, next: nil)
+    }
+}
+
+extension JSONWriter {
+    /// Base64 needs no escape.
+    fileprivate mutating func quoted(_ base64: Data) {
+        raw("\"".utf8)
+        base64.withUnsafeBytes { raw($0) }
+        raw("\"".utf8)
+    }
+}

@@ -1,0 +1,170 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+
+/// Taking in lines of a backup.
+///
+/// All ledgers of one view are asked which of the tasks they know. The others go to the homes of their shards, as those of a lost ledger do,
+/// and only in that view. Two requests with the same task meet there, or the later one hears of the earlier: no task comes twice.
+extension NodeService {
+    func restore(_ bytes: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
+        let lines = try BackupLines(bytes, epoch: epoch)
+        let settings = options.keepsSettings ? [] : lines.settings
+        var report = RestoreReport()
+        // Settings of a newer kind need the same of the members.
+        if !settings.isEmpty || !lines.items.isEmpty {
+            try await inOneView { (view) async throws(BackupFailure) in try await requireBackups(in: view) }
+        }
+        if options.pauses {
+            report.paused = Set(settings.flatMap(\.queues) + lines.items.flatMap(\.entry.queues)).sorted()
+            _ = try await change(all: report.paused.map { .queue($0, [.isPaused(true)]) })
+        }
+        let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
+        for setting in settings where setting.kind == "app" {
+            report.settings += try await change(all: [setting.operation(pausing: options.pauses, at: now)])
+        }
+        report.settings += try await change(
+            all: settings.filter { $0.kind != "app" }.map { $0.operation(pausing: options.pauses, at: now) })
+        // Each entry may name its workflow, too, and all ids have to fit one question.
+        let bound = Bound.backupPart.limited(to: min(node.configuration.tasksPerStep, Limits.partCount / 2))
+        for part in lines.items.parts(within: bound, cost: { $0.entry.cost }) {
+            try await inOneView { (view) async throws(BackupFailure) in
+                try await restore(part, in: view, isForeign: options.isForeign, &report)
+            }
+        }
+        let named = lines.items.count { $0.entry.ownID != nil }
+        report.known = max(0, named - report.tasks - report.workflows)
+        return report
+    }
+
+    /// Many at a time, so that one view makes them. Those that change nothing are left out.
+    ///
+    /// - Returns: how many were made.
+    private func change(all operations: [SettingsOperation]) async throws(BackupFailure) -> Int {
+        guard !operations.isEmpty else { return 0 }
+        guard let present = await currentSettings() else {
+            throw .unavailable(await unreadiness() ?? "the cluster is changing")
+        }
+        // Dropped: what is refused here is refused below, and told then.
+        let needed = operations.filter { (try? present.applying($0, in: 0)) != present }
+        for part in needed.parts(within: Bound(count: Limits.pendingChanges / 2, bytes: .max), cost: { _ in 0 }) {
+            let outcomes = await withTaskGroup(of: SettingsOutcome.self) { group in
+                for operation in part { group.addTask { [self] in await change(operation) } }
+                return await group.reduce(into: []) { $0.append($1) }
+            }
+            for outcome in outcomes {
+                switch outcome {
+                case .done: break
+                case .refused(let refusal): throw .refused(refusal)
+                case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
+                }
+            }
+        }
+        return needed.count
+    }
+
+    private func restore(
+        _ items: ArraySlice<BackupLines.Item>, in view: View, isForeign: Bool, _ report: inout RestoreReport
+    ) async throws(BackupFailure) {
+        let routes = try await routes(of: items, in: view, isForeign: isForeign)
+        for ledger in view.ledgers {
+            var entries: [BackupEntry] = []
+            for (item, route) in zip(items, routes) where route == ledger.id {
+                entries.append(try await withResultKept(item, in: ledger))
+            }
+            guard !entries.isEmpty else { continue }
+            let errand = LedgerErrand(ledger: ledger.id, view: view.number, elements: entries)
+            switch try await answer(of: ledger, .restore, errand) {
+            case .later: throw .changing(ledger)
+            case .full:
+                throw .full("\(ledger.primary.name) has no room for more tasks or keys, in memory or on its disk")
+            case .done(let counts):
+                report.tasks += counts.tasks
+                report.workflows += counts.workflows
+                report.keys += counts.keys
+                report.failed += counts.failed
+            }
+        }
+    }
+
+    /// For each item the ledger that is to get it; nil: it is passed over.
+    private func routes(
+        of items: ArraySlice<BackupLines.Item>, in view: View, isForeign: Bool
+    ) async throws(BackupFailure) -> [LedgerID?] {
+        let ids = Set(items.flatMap { [$0.entry.ownID, $0.entry.place.id] }.compactMap(\.self)).sorted()
+        var holders: [TaskID: LedgerID] = [:]
+        var known: Set<TaskID> = []
+        var doubts: [LedgerID: Set<TaskID>] = [:]
+        for ledger in ids.isEmpty ? [] : view.ledgers {
+            let answers = try await ask(
+                ledger, .recognize, LedgerErrand(ledger: ledger.id, view: view.number, elements: ids))
+            guard answers.count == ids.count else { throw .changing(ledger) }
+            for (id, answer) in zip(ids, answers) {
+                if answer == .held { holders[id] = ledger.id }
+                if answer == .held || answer == .forgotten { known.insert(id) }
+                if answer == .perhapsForgotten { doubts[ledger.id, default: []].insert(id) }
+            }
+        }
+        return items.map { item in
+            if let id = item.entry.ownID, !known.insert(id).inserted { return nil }
+            guard let shard = item.entry.shard else { return item.entry.place.id.flatMap { holders[$0] } }
+            guard let id = item.entry.ownID else { return view.home(of: shard)?.id }
+            // Two clusters both have a ledger 1, so its word counts only in the cluster that made the backup.
+            if item.cluster == view.cluster, !isForeign,
+                doubts[item.ledger]?.contains(id) == true || view.hasDrained(item.ledger)
+            {
+                return nil
+            }
+            holders[id] = view.home(of: shard)?.id
+            return holders[id]
+        }
+    }
+
+    /// The nodes that kept a large result are not those of this cluster.
+    private func withResultKept(
+        _ item: BackupLines.Item, in ledger: LedgerAssignment
+    ) async throws(BackupFailure) -> BackupEntry {
+        guard var record = item.entry.record, let (id, told) = record.detachedResult else { return item.entry }
+        var detached = told
+        if let bytes = item.result {
+            let attempt = AttemptID(ledger: ledger.id, id: id.task, token: id.token)
+            guard let kept = await keep(Array(bytes), of: attempt) else {
+                throw .full("no node has room for the large result of \(id.task)")
+            }
+            detached = kept
+        } else {
+            // A node that does not have it: clients are told `result_lost`.
+            detached.holders = [ledger.primary]
+        }
+        record.result = .detached(detached)
+        switch item.entry {
+        case .task: return .task(record)
+        case .step: return .step(record)
+        case .key, .opening, .closing: return item.entry
+        }
+    }
+}
+
+extension View {
+    /// Whether a ledger was deleted since all its tasks had ended. One that was lost may be missing from a full list of losses.
+    fileprivate func hasDrained(_ id: LedgerID) -> Bool {
+        ledger(id) == nil && id < nextLedger && losses.count < Limits.lostLedgers
+            && !losses.contains { $0.ledger == id }
+    }
+}
+
+extension BackupEntry {
+    /// Of the task or the workflow that it brings.
+    fileprivate var ownID: TaskID? { if case .closing = self { nil } else { record?.id } }
+
+    /// The queues in which something may start because of it.
+    fileprivate var queues: [String] {
+        guard let record else { return [] }
+        var queues = [record.spec.workflow?.compensation?.queue].compactMap(\.self)
+        if record.spec.callbackURL != nil, !record.isCalledBack { queues.append(TaskSpec.deliveryQueue) }
+        guard !record.status.isFinal else { return queues }
+        guard case .root(let plan)? = record.spec.workflow?.role else { return queues + [record.spec.queue] }
+        return queues + plan.callbacks.map(\.followUp.queue)
+    }
+}

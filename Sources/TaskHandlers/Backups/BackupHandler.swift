@@ -1,0 +1,108 @@
+import ApusPrimitives
+public import ApusService
+public import ApusTaskExecution
+import ApusTaskLedger
+import Foundation
+import Synchronization
+
+/// `apus.backup`: makes a backup of the cluster, into a folder or to a web server.
+///
+///     {"folder": "hourly", "keep": 24}
+///     {"url": "https://store.example.org/apus/{name}.{part}", "headers": {"Authorization": {"secret": "store"}}}
+///
+/// The result is `{"name", "node", "bytes", "parts" or "file"}`, and `contents`: the last line of the backup.
+public final class BackupHandler: TaskHandler {
+    public let taskType = TaskSpec.backupType
+    private let folder: String
+    private let client: OutboundHTTP
+    private let secrets: SecretFolder?
+    /// A node is made of its handlers, so it comes later.
+    private let service = Mutex<(any ClusterService)?>(nil)
+
+    /// - Parameter folder: all files lie below it.
+    public init(folder: String, client: OutboundHTTP, secrets: SecretFolder?) {
+        self.folder = folder
+        self.client = client
+        self.secrets = secrets
+    }
+
+    /// Before the node starts.
+    public func connect(to node: any ClusterService) { service.withLock { $0 = node } }
+
+    public func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
+        let payload = try JSONParser.parse(attempt.payload)
+        let fields = try Fields(
+            payload == .null ? .object([]) : payload, at: "payload", known: ["folder", "keep", "url", "headers"])
+        let isUpload = fields.value("url") != nil
+        if let other = (isUpload ? ["folder", "keep"] : ["headers"]).first(where: { fields.value($0) != nil }) {
+            throw fields.failure(other, isUpload ? "cannot be given together with \"url\"" : "needs \"url\"")
+        }
+        let first = try await page(after: nil)
+        let name = try BackupName(first)
+        var shelf: any BackupShelf =
+            isUpload
+            ? try BackupUpload(name, fields, attempt, client, secrets)
+            : try BackupFolder(name, fields, attempt, below: folder)
+        var (page, bytes) = (first, 0)
+        while true {
+            try await shelf.add(page.lines)
+            bytes += page.lines.count
+            guard let next = page.next else { break }
+            page = try await self.page(after: next)
+        }
+        let last = page.lines.dropLast().split(separator: 0x0A).last ?? []
+        let result: [JSONValue.Member] = [
+            .init("name", .string(name.text)), .init("node", .string(attempt.node.rawValue)),
+            .init("bytes", .integer(Int64(bytes))), try await shelf.finish(),
+            .init("contents", try JSONParser.parse(Array(last))),
+        ]
+        return JSONValue.object(result).bytes
+    }
+
+    /// Asks again during a takeover: a new attempt would begin with the first page.
+    private func page(after cursor: String?) async throws -> BackupPage {
+        guard let service = service.withLock({ $0 }) else { throw Self.failure("this process is no node") }
+        let deadline = ContinuousClock.now + Limits.pagePatience
+        while true {
+            try Task.checkCancellation()
+            do throws(BackupFailure) {
+                return try await service.export(after: cursor, onlySettings: false)
+            } catch {
+                switch error {
+                case .unavailable(let reason): if ContinuousClock.now > deadline { throw Self.failure(reason) }
+                case .tooOld(let node): throw Self.failure("\(node) runs a version that does not know backups")
+                case .invalid, .refused, .full: throw Self.failure("\(error)")
+                }
+            }
+            try await Task.sleep(for: .milliseconds(500))
+        }
+    }
+
+    private static func failure(_ reason: String) -> HandlerError {
+        HandlerError(type: "backup_failed", message: reason, isRetryable: true)
+    }
+}
+
+/// Where the pages of one backup go.
+protocol BackupShelf {
+    mutating func add(_ lines: [UInt8]) async throws
+    /// - Returns: what the result says of it.
+    mutating func finish() async throws -> JSONValue.Member
+}
+
+/// `apus-CLUSTER-20260131T235959.123Z.ndjson`. The names of one cluster ascend with time, and two clusters may share a folder.
+struct BackupName {
+    static let suffix = ".ndjson"
+
+    let prefix: String
+    let text: String
+
+    init(_ first: BackupPage) throws(HandlerError) {
+        let head = try Fields(
+            try JSONParser.parse(Array(first.lines.prefix { $0 != 0x0A })), at: "the first line",
+            known: ["kind", "version", "cluster", "started_at"])
+        let (cluster, time) = (try head.string("cluster") ?? "", try head.string("started_at") ?? "")
+        prefix = "apus-\(cluster.suffix(8))-"
+        text = prefix + time.filter { $0 != "-" && $0 != ":" } + Self.suffix
+    }
+}

@@ -1,0 +1,153 @@
+public import ApusPrimitives
+
+/// Asks a ledger for what follows a place.
+public struct ExportRequest: Hashable, Sendable {
+    public var ledger: LedgerID
+    /// All ledgers of one page answer in one view, so each key shard has one home.
+    public var view: UInt64
+    public var after: BackupPlace
+    /// Nothing behind this is wanted: another ledger came no further.
+    public var upTo: BackupPlace
+    /// The export ends with this id. Else it might never end, while tasks keep coming.
+    public var newest: TaskID
+
+    public init(ledger: LedgerID, view: UInt64, after: BackupPlace, upTo: BackupPlace, newest: TaskID) {
+        self.ledger = ledger
+        self.view = view
+        self.after = after
+        self.upTo = upTo
+        self.newest = newest
+    }
+}
+
+public struct ExportPart: Hashable, Sendable {
+    /// Ascending by place.
+    public var entries: [BackupEntry]
+    /// Up to here the ledger has told all; nil: as far as it was asked.
+    public var reached: BackupPlace?
+    /// No task that the ledger has accepted so far has a greater id.
+    public var newest: TaskID
+
+    public init(entries: [BackupEntry] = [], reached: BackupPlace? = nil, newest: TaskID) {
+        self.entries = entries
+        self.reached = reached
+        self.newest = newest
+    }
+}
+
+/// Telling a backup what a ledger holds. Nothing is remembered between two parts, so the next primary can go on.
+extension TaskOwner {
+    /// - Parameter number: `accepted(number)` follows once all that the part tells is committed.
+    /// - Returns: nil: this node does not serve the ledger, or does not know the tasks of its workflows yet.
+    public mutating func export(
+        _ request: ExportRequest, request number: UInt64, at now: Instant, timestamp: Timestamp
+    ) -> ExportPart? {
+        guard let index = index(of: request.ledger), ledgers[index].inheritance == nil else { return nil }
+        // The newest task may be forgotten, and its key still bound.
+        let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
+        var walk = ExportWalk(
+            request: request, room: Bound.backupPart.limited(to: settings.tasksPerStep).room,
+            part: ExportPart(newest: max(clock, ledgers[index].primary.state.tasks.newest ?? clock)),
+            place: request.after)
+        if walk.tellKeys(of: ledgers[index], at: now) { walk.tellTasks(of: ledgers[index]) }
+        whenTellable(.accepted(request: number), in: index)
+        return walk.part
+    }
+}
+
+/// Fills one part. Functions that return a truth say whether the part may go on.
+private struct ExportWalk {
+    let request: ExportRequest
+    var room: Bound.Room
+    var part: ExportPart
+    /// Of what was looked at last.
+    var place: BackupPlace
+
+    mutating func tellKeys(of ledger: TaskOwner.Owned, at now: Instant) -> Bool {
+        guard case .key(let first, let name) = request.after else { return true }
+        for shard in ledger.shards.sorted() where shard >= first {
+            guard !request.upTo.precedes(.key(shard, nil)) else { return false }
+            let from = shard == first ? name : nil
+            let keys = ledger.primary.state.keys.part(of: shard, after: from, room: &room)
+            for binding in keys.bindings where binding.until > now && binding.task <= request.newest {
+                if !Self.isOfThisCluster(binding.name) { part.entries.append(.key(binding)) }
+            }
+            place = .key(shard, keys.bindings.last?.name ?? from)
+            guard keys.isLast else {
+                part.reached = place
+                return false
+            }
+        }
+        return true
+    }
+
+    /// Marks of ledgers and the keys of firings name numbers of ledgers and views, which mean something else in another cluster.
+    private static func isOfThisCluster(_ name: KeyName) -> Bool {
+        OrphanedCopy.isMark(name) || name.orderingKey?.hasPrefix(TaskSpec.lane(of: "")) == true
+    }
+
+    mutating func tellTasks(of ledger: TaskOwner.Owned) {
+        if case .task(let id, let step) = request.after, request.after.openWorkflow != nil,
+            let root = ledger.primary.state[id], root.spec.isWorkflow
+        {
+            guard tellSteps(of: root, after: step, ledger) else { return }
+        }
+        var last = request.after.id
+        while let record = ledger.primary.state.tasks.next(after: last) {
+            last = record.id
+            if record.spec.isWorkflow {
+                guard take(.opening(record)), tellSteps(of: record, after: nil, ledger) else { return }
+            } else if let root = record.spec.workflow?.workflow, ledger.primary.state.has(root) {
+                guard take(nil, at: .after(record.id)) else { return }
+            } else {
+                guard take(.task(told(record))) else { return }
+            }
+        }
+    }
+
+    /// Also those that came after the export began: a step that is told as completed may have added them.
+    private mutating func tellSteps(of root: TaskRecord, after step: TaskID?, _ ledger: TaskOwner.Owned) -> Bool {
+        for id in Self.first(room.left + 1, of: ledger.workflows[root.id]?.members ?? [], after: step) {
+            guard take(ledger.primary.state[id].map { .step(told($0)) }, at: .task(root.id, step: id)) else {
+                return false
+            }
+        }
+        return take(.closing(root.id, told(root)))
+    }
+
+    /// The lowest ones, at least so many if there are. Sorting all for each part would take longer than a step may.
+    private static func first(_ count: Int, of ids: some Sequence<TaskID>, after start: TaskID?) -> [TaskID] {
+        var found: [TaskID] = []
+        var last: TaskID?
+        for id in ids where start.map({ $0 < id }) ?? true && last.map({ id < $0 }) ?? true {
+            found.append(id)
+            guard found.count >= 2 * count + 64 else { continue }
+            found.sort()
+            found.removeLast(found.count - count)
+            last = found.last
+        }
+        return found.sorted()
+    }
+
+    /// A delivery that is newer than the export is not in it, so its task has to make it again.
+    private func told(_ record: TaskRecord) -> TaskRecord {
+        guard record.isCalledBack, let delivery = record.deliveryID, delivery > request.newest else { return record }
+        var record = record
+        record.isCalledBack = false
+        return record
+    }
+
+    private mutating func take(_ entry: BackupEntry) -> Bool { take(entry, at: entry.place) }
+
+    /// - Parameter entry: nil: there is nothing to tell there, and the look counts all the same.
+    private mutating func take(_ entry: BackupEntry?, at next: BackupPlace) -> Bool {
+        guard !request.upTo.precedes(next) else { return false }
+        guard room.take(entry?.cost ?? 0) else {
+            part.reached = place
+            return false
+        }
+        if let entry { part.entries.append(entry) }
+        place = next
+        return true
+    }
+}

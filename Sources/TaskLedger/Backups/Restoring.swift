@@ -1,0 +1,207 @@
+public import ApusPrimitives
+
+/// What a ledger knows of a task that a backup has.
+public enum Acquaintance: UInt8, Hashable, Sendable, CaseIterable {
+    case stranger = 0
+    case held
+    case forgotten
+    /// It is older than a task that was forgotten. That means something only if it was this ledger's.
+    case perhapsForgotten
+}
+
+/// What a ledger did with entries of a backup.
+public enum RestoreDecision: Hashable, Sendable {
+    public struct Counts: Hashable, Sendable {
+        public var tasks = 0
+        public var workflows = 0
+        public var keys = 0
+        /// Of the tasks: those that were open, and must not run.
+        public var failed = 0
+
+        public init() {}
+    }
+
+    case done(Counts)
+    /// The ledger, or one of its key shards, is changing hands. Nothing was done.
+    case later
+    /// There is no room. Nothing was done.
+    case full
+}
+
+/// Taking in what a backup has.
+///
+/// Each task is one entry, `restored`, with all of its record. So no takeover finds a task without its end, or without its checkpoint.
+/// Nobody adopts that entry from a deposed primary: its client was told nothing, and sends it again, perhaps to another ledger.
+///
+/// | the backup has | it becomes |
+/// | --- | --- |
+/// | a task that ran | ready, without using a retry; cancelled, if that was asked for |
+/// | an open task that may start only once | failed as `interrupted`: it may have started since |
+/// | an open task whose key stands for another one | failed as `replaced`; a workflow is cancelled |
+/// | an open task with an ordering key | the last of its lane |
+/// | the opening of a workflow | a workflow that decides nothing until its closing has come, or it is cancelled |
+/// | a key that stands for another task | nothing |
+extension TaskOwner {
+    /// - Parameter request: `accepted(request)` follows once what is told is committed.
+    /// - Returns: nil: this node does not serve the ledger.
+    public mutating func recognize(
+        _ ids: [TaskID], in ledger: LedgerID, request: UInt64, at now: Instant
+    ) -> [Acquaintance]? {
+        guard let index = index(of: ledger) else { return nil }
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        let state = ledgers[index].primary.state
+        return ids.map { id in
+            if state.has(id) { return .held }
+            if state.hasForgotten(id) { return .forgotten }
+            return state.mayHaveForgotten(id) && !state.mayHaveMissed(id, in: ledger, at: now)
+                ? .perhapsForgotten : .stranger
+        }
+    }
+
+    /// - Parameters:
+    ///   - entries: no other ledger has their tasks.
+    ///   - request: `accepted(request)` follows once they are committed, if it is `done`.
+    public mutating func restore(
+        _ entries: [BackupEntry], into ledger: LedgerID, request: UInt64, at now: Instant, timestamp: Timestamp
+    ) -> RestoreDecision {
+        guard let index = index(of: ledger), !ledgers[index].mayBeDeleted, ledgers[index].inheritance == nil,
+            entries.compactMap(\.shard).allSatisfy({ decides(about: $0, in: index) })
+        else { return .later }
+        var (open, keys): ([TaskSpec], [KeyBinding]) = ([], [])
+        for entry in entries {
+            if case .key(let binding) = entry, isNews(binding, in: index, at: now) { keys.append(binding) }
+            guard let record = entry.record, !record.status.isFinal, !ledgers[index].primary.state.has(record.id)
+            else { continue }
+            open.append(record.spec)
+        }
+        guard shortage(for: open, keys: keys.map(\.name), in: index, at: now) == nil else { return .full }
+        var counts = RestoreDecision.Counts()
+        counts.keys = keys.count
+        if !keys.isEmpty { record(.bound(keys), in: index) }
+        if entries.contains(where: { $0.record?.openParents.isEmpty == false }) { awaitParents(in: index, at: now) }
+        for entry in entries { restore(entry, in: index, &counts, at: now, timestamp) }
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        return .done(counts)
+    }
+
+    private func decides(about shard: KeyShard, in index: Int) -> Bool {
+        ledgers[index].shards.contains(shard) && ledgers[index].handover?.isFrozen(shard) != true
+    }
+
+    private func isNews(_ binding: KeyBinding, in index: Int, at now: Instant) -> Bool {
+        binding.until > now && ledgers[index].primary.state.keys[binding.name].map { $0.until <= now } ?? true
+    }
+
+    private mutating func restore(
+        _ entry: BackupEntry, in index: Int, _ counts: inout RestoreDecision.Counts, at now: Instant,
+        _ timestamp: Timestamp
+    ) {
+        switch entry {
+        case .key: break
+        case .task(var task), .step(var task):
+            if case .step = entry, !awaitsSteps(entry.place.id, in: index) { return }
+            guard isStranger(task.id, in: index) else { return }
+            let failure = task.status.isFinal ? nil : obstacle(to: task, in: index, at: now, timestamp)
+            task.arrive(failing: failure, at: timestamp)
+            put(task, in: index)
+            counts.tasks += 1
+            if failure != nil { counts.failed += 1 }
+        case .opening(let told):
+            guard isStranger(told.id, in: index) else { return }
+            var root = told.beforeItsEnd
+            root.isBeingRestored = true
+            root.isCancelRequested = false
+            put(root, in: index)
+            counts.workflows += 1
+        case .closing(let id, let told):
+            guard awaitsSteps(id, in: index), let opened = ledgers[index].primary.state[id] else { return }
+            var root = told ?? opened
+            if told == nil {
+                root.isBeingRestored = false
+                let failure = TaskFailure(
+                    type: "interrupted", message: "it ended, and was forgotten, while the backup was made",
+                    isRetryable: false)
+                root.apply(.workflowEnded(id, .cancelled, failure, at: timestamp))
+            } else if !root.status.isFinal {
+                let isReplaced = successor(of: root, in: index, at: now, timestamp) != nil
+                root.isCancelRequested = root.isCancelRequested || opened.isCancelRequested || isReplaced
+            }
+            put(root, in: index)
+            stirred.insert(id)
+        }
+    }
+
+    private func isStranger(_ id: TaskID, in index: Int) -> Bool {
+        !ledgers[index].primary.state.has(id) && !ledgers[index].primary.state.hasForgotten(id)
+    }
+
+    private func awaitsSteps(_ root: TaskID?, in index: Int) -> Bool {
+        root.flatMap { ledgers[index].primary.state.tasks.look($0) { $0.awaitsSteps } } ?? false
+    }
+
+    private mutating func put(_ task: TaskRecord, in index: Int) {
+        record(.restored(task), in: index, then: task.status.isFinal ? .ended(task.id) : nil)
+    }
+
+    /// Why an open task must not run.
+    private func obstacle(to task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) -> TaskFailure? {
+        if let other = successor(of: task, in: index, at: now, timestamp) {
+            return TaskFailure(
+                type: "replaced", message: "it comes from a backup, and its idempotency key stands for \(other) here",
+                isRetryable: false)
+        }
+        guard task.spec.delivery == .atMostOnce else { return nil }
+        return TaskFailure(
+            type: "interrupted",
+            message: "it comes from a backup, may have started since, and may be started only once", isRetryable: false)
+    }
+
+    /// Another task that has had its key within the time for which this one was promised it. A key may serve one task after the other.
+    private func successor(of task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) -> TaskID? {
+        guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
+            let bound = ledgers[index].primary.state.keys[name], bound.task != task.id
+        else { return nil }
+        let end = task.id.createdAt + .milliseconds(Int64(clamping: task.spec.delay + window))
+        return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.until - now) ? bound.task : nil
+    }
+
+    // MARK: Parents that are still to come
+
+    /// The mark is kept as idempotency keys are, so that the next primary has it, too.
+    private mutating func awaitParents(in index: Int, at now: Instant) {
+        let mark = KeyBinding(
+            name: OrphanedCopy.restoring(ledgers[index].primary.id), body: BodyDigest(high: 0, low: 0),
+            task: TaskID(high: 0, low: 0), until: now + Limits.restorePatience)
+        record(.bound([mark]), in: index)
+    }
+
+    /// Whether a task that nobody knows may be in a part of a backup that has not come yet.
+    func awaitsRestoredParents(at now: Instant) -> Bool {
+        ledgers.indices.contains { index in
+            let name = OrphanedCopy.restoring(ledgers[index].primary.id)
+            return ledgers[index].primary.state.keys[name].map { $0.until > now } ?? false
+        }
+    }
+}
+
+extension TaskRecord {
+    /// It is a workflow of which a backup has more tasks.
+    var awaitsSteps: Bool { isBeingRestored && !status.isFinal }
+
+    /// Who had its lease is not known here.
+    fileprivate mutating func arrive(failing failure: TaskFailure?, at now: Timestamp) {
+        progress = nil
+        guard !status.isFinal else { return }
+        if let lease { apply(.interrupted(id, lease.token, isBlamed: false, at: now)) }
+        if let failure {
+            apply(.failed(id, Token(run: run, term: Term(0), attempt: attempts), failure, by: nil, at: now))
+        } else if isCancelRequested {
+            apply(.cancelled(id, at: now))
+        }
+    }
+}
+
+extension Limits {
+    /// How long a ledger gives up no parent as lost after it has restored a task that waits for one.
+    static let restorePatience = Duration.seconds(3600)
+}
