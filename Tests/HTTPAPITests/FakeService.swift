@@ -26,6 +26,7 @@ final class FakeService: ClusterService {
         var workflowSubmission: WorkflowSubmission?
         var workflowExtension: WorkflowExtension?
         var sweep = DeadLetterChangeOutcome(done: 3, left: 1, missing: [])
+        var backupFailure: BackupFailure?
         var order = OrderOutcome.done
         var retired: [NodeName: Bool] = [:]
         var levels: [String] = []
@@ -193,6 +194,16 @@ final class FakeService: ClusterService {
     }
 
     func workflow(_ id: TaskID) async throws(Untold) -> WorkflowSnapshot { try update { $0.workflow }.get() }
+    func export(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage {
+        if let failure = update({ $0.backupFailure }) { throw failure }
+        return BackupPage(lines: Array("{\"kind\":\"end\"}\n".utf8), next: nil)
+    }
+
+    func restore(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
+        if let failure = update({ $0.backupFailure }) { throw failure }
+        return RestoreReport()
+    }
+
     func standings(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowStanding] { update { $0.standings } }
 
     func task(_ id: TaskID, wait: Duration?, hasRoom: @Sendable (Int) async -> Bool) async -> TaskLookup {

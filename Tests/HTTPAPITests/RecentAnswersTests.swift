@@ -137,7 +137,8 @@ import Testing
     }
 
     @Test func allReadsTakeItAndSaySo() async throws {
-        let reads = Route.all.filter { $0.method == .get && $0.path.hasPrefix("/api/") && $0.path != "/api/events" }
+        let others = ["/api/events", "/api/export"]
+        let reads = Route.all.filter { $0.method == .get && $0.path.hasPrefix("/api/") && !others.contains($0.path) }
         #expect(reads.map(\.path) == Route.all.filter(\.isRead).map(\.path))
         for route in reads {
             guard case .array(let parameters)? = OpenAPI.document["paths"]?[route.path]?["get"]?["parameters"] else {

@@ -54,6 +54,7 @@ import Testing
             fuzz(.holds), fuzz(.claim), fuzz(.steal), fuzz(.began), fuzz(.report), fuzz(.settled), fuzz(.noted),
             fuzz(.serves), fuzz(.stop), fuzz(.suspects), fuzz(.visit), fuzz(.finish), fuzz(.note), fuzz(.expect),
             fuzz(.ready), fuzz(.types), fuzz(.keep), fuzz(.read), fuzz(.scrub), fuzz(.needed), fuzz(.doubt),
+            fuzz(.export), fuzz(.recognize), fuzz(.restore),
             fuzz(.sheets), fuzz(.sheetPart), fuzz(.sums), fuzz(.ended), fuzz(.hidden),
             fuzz(.status), fuzz(.order), fuzz(.schedules), fuzz(.pushPull), fuzz(.permit), fuzz(.installed),
             fuzz(.evidence), fuzz(.view), fuzz(.pulse), fuzz(.moments), fuzz(.detour), fuzz(.mending), fuzz(.tokenless),

@@ -14,7 +14,7 @@ import Testing
             .wish: 15, .sweep: 16, .groups: 19, .order: 20, .recall: 21, .pulse: 62, .moments: 63,
             .view: 32, .evidence: 33, .steal: 34, .began: 35, .report: 36, .settled: 37, .stop: 38, .noted: 39,
             .serves: 40, .parents: 24, .workflow: 25, .extend: 26, .standings: 77,
-            .parentsEnded: 44, .keyed: 17, .ship: 18,
+            .parentsEnded: 44, .keyed: 17, .ship: 18, .export: 81, .recognize: 82, .restore: 83,
             .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
             .sheets: 73, .sums: 74, .ended: 75, .hidden: 76, .sheetPart: 69,
             .visit: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,

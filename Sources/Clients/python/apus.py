@@ -1812,6 +1812,20 @@ class Client:
     cancel = _waiting(_Steps.cancel)
     _ended = _waiting(_Steps.ended)
 
+    def backup(self, path: str | os.PathLike[str], *, only_settings: bool = False) -> dict[str, typing.Any]:
+        """Writes settings, keys, tasks and workflows to a file, which gets its name when it is whole. Returns its last line: the counts."""
+        return dict(_beside("backups", "backup")(self._steps._nodes, self.timeout, path, only_settings))
+
+    def restore(
+        self, path: str | os.PathLike[str], *, paused: bool = False, keep_settings: bool = False, foreign: bool = False,
+    ) -> dict[str, typing.Any]:
+        """Takes a backup in, and returns the sums of what `POST /api/import` answers. Known tasks are passed over.
+
+        A task that ended after its line was written runs again. Raises `ValueError`, and changes nothing, if the file is not whole.
+        """
+        flags = {"paused": paused, "keep_settings": keep_settings, "foreign": foreign}
+        return dict(_beside("backups", "restore")(self._steps._nodes, self.timeout, path, **flags))
+
 
 @functools.cache
 def _made(kind: typing.Any, urls: str, token: str) -> typing.Any:

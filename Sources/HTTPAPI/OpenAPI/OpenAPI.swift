@@ -55,7 +55,7 @@ enum OpenAPI {
         if let body = operation.body {
             var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(body)]]
             if operation.takesLines {
-                content["application/x-ndjson"] = ["schema": ["type": "string", "description": "One task a line."]]
+                content["application/x-ndjson"] = ["schema": ["type": "string", "description": "One object a line."]]
             }
             members["requestBody"] = ["required": .bool(!operation.isBodyOptional), "content": .object(content)]
         }

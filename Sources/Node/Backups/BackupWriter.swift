@@ -30,8 +30,6 @@ struct BackupWriter {
     private let epoch: Instant
     private var json = JSONWriter(reserving: 1 << 16)
 
-    var byteCount: Int { json.bytes.count }
-
     /// For the first page.
     init(cluster: ClusterID, newest: TaskID, epoch: Instant, at now: Timestamp) {
         cursor = BackupCursor(cluster: cluster, newest: newest)
@@ -63,7 +61,7 @@ struct BackupWriter {
         json.raw("\n".utf8)
     }
 
-    /// As a text of JSON.
+    /// In base64.
     private func data(_ write: (inout ByteWriter) -> Void) -> Data {
         var writer = ByteWriter(now: epoch, reserving: 256)
         writer.uint16(Format.current)

@@ -74,8 +74,11 @@ extension NodeService {
             told.insert((.closing(root, nil), view.ledgers.first?.id ?? cursor.slowest), at: 0)
         }
         var room = Bound.backupPage.room
+        // Each large result may wait for a node that does not answer.
+        let deadline = node.now + Limits.partPatience
         for (entry, ledger) in told {
-            guard room.take(entry.cost + Int(entry.record?.result?.detached?.byteCount ?? 0)) else {
+            let cost = entry.cost + Int(entry.record?.result?.detached?.byteCount ?? 0)
+            guard room.count == 0 || node.now < deadline, room.take(cost) else {
                 return writer.finish(isLast: false)
             }
             writer.add(entry, of: ledger, result: try await largeResult(of: entry))

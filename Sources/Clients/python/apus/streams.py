@@ -6,6 +6,7 @@ import asyncio
 import collections.abc
 import http.client
 import io
+import os
 import time
 import typing
 import weakref
@@ -24,6 +25,19 @@ class AsyncClient(apus._Steps):
         made = cls.__new__(cls)
         apus._Steps.__init__(made, nodes)
         return made
+
+    async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
+        """In a thread, since files make it wait."""
+        return await asyncio.to_thread(self._in_thread().backup, path, **options)
+
+    async def restore(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
+        """In a thread, too."""
+        return await asyncio.to_thread(self._in_thread().restore, path, **options)
+
+    def _in_thread(self) -> apus.Client:
+        client = apus.Client._over(self._nodes)
+        client.timeout = self.timeout
+        return client
 
 
 async def _closing(idle: list[tuple[apus._Address, asyncio.StreamReader, asyncio.StreamWriter]]) -> collections.abc.AsyncIterator[None]:

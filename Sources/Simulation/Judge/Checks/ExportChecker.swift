@@ -60,7 +60,8 @@ final class ExportChecker: @unchecked Sendable {
         let world = stage.world
         let views = world.nodes.compactMap { $0.look { $0.view } ?? nil } + [stage.view].compactMap(\.self)
         guard stage.harmed.isEmpty, stage.excused.isEmpty, stage.machines.allSatisfy(\.harmed.isEmpty),
-            let newest = views.max(by: { $0.number < $1.number }), newest.number < Limits.leastJump
+            let newest = views.max(by: { $0.number < $1.number }), newest.number < Limits.leastJump,
+            views.allSatisfy({ $0.cluster == newest.cluster })
         else { return nil }
         if let flaw { return Violation(.notExported, "in a backup \(flaw)", at: world.now) }
         // A primary that was deposed may hold what its successor has forgotten.

@@ -1,0 +1,116 @@
+"""Backups of a cluster as files: what `Client.backup` and `Client.restore` do."""
+
+from __future__ import annotations
+
+import collections.abc
+import json
+import os
+import tempfile
+import time
+import typing
+import zlib
+
+import apus
+
+#: What is sent in one request, unless a single line is longer.
+_PART_BYTES = 1 << 20
+
+
+class _Lines(apus._Nodes):
+    """The nodes of a client, for bodies that are lines of JSON."""
+
+    def __init__(self, nodes: typing.Any, timeout: float) -> None:
+        if not isinstance(nodes, apus._Addresses):
+            raise NotImplementedError("a cluster in memory has no backups")
+        self.addresses = nodes.addresses
+        self.timeout = timeout
+        apus._Owned.__init__(self)
+
+    def read(self, node: int, status: int, retry_after: str | None, text: bytes, wants: dict[str, type] | None) -> typing.Any:
+        if wants is not None or status != 200:
+            return super().read(node, status, retry_after, text, wants)
+        if _last(text).get("kind") not in ("more", "end"):
+            self.fail(node)
+            raise apus.Unavailable(f"{self.addresses[node].name}: the answer is no page of a backup")
+        return text
+
+    def repeat(self, method: str, path: str, body: bytes | None = None, wants: dict[str, type] | None = None) -> typing.Any:
+        """Asks one node after the other. A page may be asked for again, and lines may be sent again."""
+        pauses = apus._pauses(time.monotonic() + self.timeout)
+        while True:
+            try:
+                return self.once(method, path, body, max(30, self.timeout), wants=wants)
+            except apus.Unavailable:
+                if (pause := next(pauses, None)) is None:
+                    raise
+            self.rest(pause)
+
+
+def _last(lines: bytes) -> dict[str, typing.Any]:
+    """The last line; empty if it is no object."""
+    try:
+        line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1:])
+    except ValueError:
+        return {}
+    return line if isinstance(line, dict) else {}
+
+
+def backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only_settings: bool) -> dict[str, typing.Any]:
+    cluster = _Lines(nodes, timeout)
+    # Only its owner can read such a file.
+    number, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(path)}.", os.path.dirname(path) or ".")
+    try:
+        with open(number, "wb") as file:
+            query = "?only_settings=true" if only_settings else ""
+            while True:
+                page = cluster.repeat("GET", "/api/export" + query)
+                file.write(page)
+                if (last := _last(page))["kind"] == "end":
+                    break
+                query = f"?after={last['after']}"
+            file.flush()
+            os.fsync(number)
+        os.replace(temporary, path)
+    except BaseException:
+        os.unlink(temporary)
+        raise
+    finally:
+        cluster.drop()
+    return last
+
+
+def _require_whole(file: typing.BinaryIO) -> None:
+    """Half a backup looks like a whole one of a smaller cluster."""
+    checksum, last = 0, b""
+    for line in file:
+        checksum, last = zlib.crc32(last, checksum), line
+    if (end := _last(last)).get("kind") != "end":
+        raise ValueError(f"{file.name} lacks the last line of a backup: it was cut off, or is none. Nothing was changed")
+    if end.get("crc32") != checksum:
+        raise ValueError(f"{file.name} has another checksum than its last line says: it is damaged. Nothing was changed")
+    file.seek(0)
+
+
+def _parts(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
+    part = bytearray()
+    for line in file:
+        if part and len(part) + len(line) > _PART_BYTES:
+            yield bytes(part)
+            part.clear()
+        part += line
+    yield bytes(part)
+
+
+def restore(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], **flags: bool) -> dict[str, typing.Any]:
+    cluster = _Lines(nodes, timeout)
+    query = "&".join(f"{name}=true" for name, is_set in flags.items() if is_set)
+    sums: dict[str, typing.Any] = {}
+    try:
+        with open(path, "rb") as file:
+            _require_whole(file)
+            for part in _parts(file):
+                for name, value in cluster.repeat("POST", "/api/import" + ("?" + query if query else ""), part, {"tasks": int}).items():
+                    sums[name] = sorted({*sums.get(name, []), *value}) if isinstance(value, list) else sums.get(name, 0) + value
+    finally:
+        cluster.drop()
+    return sums

@@ -1,0 +1,87 @@
+import ApusMutator
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+import Testing
+
+@testable import ApusNodeCore
+
+@Suite struct BackupLineTests {
+    private let cluster = ClusterID(high: 1, low: 2)
+    private let id = TaskID(high: 7, low: 8)
+
+    private func record(due: Instant) -> TaskRecord {
+        TaskRecord(Acceptance(id: id, spec: TaskSpec(type: "t"), enqueuedAt: due, due: due, expires: nil))
+    }
+
+    private func writer() -> BackupWriter {
+        BackupWriter(cluster: cluster, newest: id, epoch: .zero, at: Timestamp(milliseconds: 0))
+    }
+
+    /// Two pages.
+    private func file() throws -> [UInt8] {
+        var first = writer()
+        first.add(try #require(BackupSetting(.queue("mail", [.weight(2)]))))
+        let page = first.finish(isLast: false)
+        var second = BackupWriter(try BackupCursor(try #require(page.next)), epoch: .zero)
+        second.add(.task(record(due: Instant(nanoseconds: 500))), of: LedgerID(3))
+        return page.lines + second.finish(isLast: true).lines
+    }
+
+    @Test func timesAreThoseOfTheWallClockAtAnyNode() throws {
+        let lines = try BackupLines(try file(), epoch: Instant(nanoseconds: -200))
+        #expect(lines.items.map(\.entry) == [.task(record(due: Instant(nanoseconds: 300)))])
+        #expect(lines.items.map(\.ledger) == [LedgerID(3)] && lines.settings.map(\.name) == ["mail"])
+    }
+
+    @Test func noLineChangesWhoIsLetIn() {
+        #expect(BackupSetting(.requireTokens(false)) == nil && BackupSetting(.seal(false)) == nil)
+    }
+
+    @Test(arguments: [0, 1]) func aResultIsLeftOutIfItsLineWouldNotFitARequest(above: Int) {
+        var task = record(due: .zero)
+        (task.due, task.result) = (nil, .detached(DetachedResult(byteCount: 1, checksum: 0, holders: [])))
+        func page(_ count: Int) -> (bytes: Int, missing: UInt64) {
+            var writer = self.writer()
+            writer.add(.task(task), of: LedgerID(1), result: Array(repeating: 0x31, count: count))
+            return (writer.finish(isLast: false).lines.count, writer.cursor.counts.missingResults)
+        }
+        let (bytes, missing) = page(above == 0 ? Limits.bodyBytes - 5000 : Limits.resultBytes)
+        #expect(bytes <= Limits.bodyBytes && missing == UInt64(above))
+    }
+
+    @Test func fuzzedLinesAreRefusedOrAsTheyWere() async throws {
+        let whole = try file()
+        let entries = try BackupLines(whole, epoch: .zero).items.map(\.entry)
+        var mutator = Mutator([whole] + whole.split(separator: 0x0A).map { Array($0) })
+        _ = await mutator.run(500) { bytes in
+            guard let lines = try? BackupLines(bytes, epoch: .zero) else { return false }
+            #expect(lines.items.allSatisfy { entries.contains($0.entry) })
+            return true
+        }
+    }
+
+    @Test func aFuzzedCursorIsRefusedOrAsItWas() async throws {
+        var cursor = BackupCursor(cluster: cluster, newest: id)
+        let longest = String(repeating: "k", count: Limits.keyBytes)
+        cursor.place = .key(KeyShard(rawValue: 9), KeyName(key: longest, orderingKey: longest))
+        #expect(try BackupCursor(cursor.text) == cursor)
+        var mutator = Mutator([Array(cursor.text.utf8)])
+        _ = await mutator.run(300) { [cursor] bytes in
+            guard let read = try? BackupCursor(String(decoding: bytes, as: UTF8.self)) else { return false }
+            #expect(read == cursor)
+            return true
+        }
+    }
+
+    @Test func theOpeningOfAWorkflowGoesBetweenNodes() throws {
+        var root = record(due: .zero)
+        root.isBeingRestored = true
+        var writer = ByteWriter()
+        writer.ledgerEvent(.restored(root))
+        var reader = ByteReader(writer.bytes)
+        #expect(try reader.ledgerEvent() == .restored(root))
+    }
+}

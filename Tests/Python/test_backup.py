@@ -1,0 +1,322 @@
+"""Backups of real clusters, and restores into others."""
+
+import asyncio
+import collections
+import contextlib
+import datetime
+import http.server
+import json
+import os
+import pathlib
+import re
+import stat
+import subprocess
+import sys
+import threading
+import urllib.error
+import urllib.request
+import zlib
+
+import pytest
+from conftest import BINARY, LIBRARY, Node, until
+
+sys.path.insert(0, str(LIBRARY.parent))
+import apus
+
+LARGE = {"text": "é" * 100_000}
+
+
+class Cluster:
+    def __init__(self, home, nodes, **environment):
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("APUS_")}
+        self.environment |= {"APUS_HOME": str(home), **environment}
+        self.nodes = nodes
+
+    def __enter__(self):
+        try:
+            self.urls = re.findall(r"node-\d+ (http://[\d.:]+)", self.run("up", str(self.nodes), "--ports", "auto", "--slots", "2").stdout)
+            self.client = apus.Client(*self.urls, timeout=60)
+            until(lambda: self.nodes == 1 or self.run("status", check=False).returncode == 0, "each task has its copies", 60)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        # Nodes that leave would hand their tasks over first.
+        for index in range(self.nodes):
+            self.run("kill", str(index + 1), check=False)
+        self.run("down", "--wipe", check=False)
+
+    def run(self, *arguments, check=True):
+        done = subprocess.run([BINARY, *map(str, arguments)], env=self.environment, capture_output=True, text=True, timeout=180, check=False)
+        assert done.returncode == 0 or not check, done.stdout + done.stderr
+        return done
+
+
+def ask(url, path, body=None):
+    """Status and body."""
+    request = urllib.request.Request(url + path, body, {"Content-Type": "application/x-ndjson"})
+    try:
+        with urllib.request.urlopen(request, timeout=90) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read()
+
+
+def patiently(url, path, body=None):
+    def answer():
+        status, text = ask(url, path, body)
+        assert status in (200, 503), text
+        return status == 200 and text
+
+    return until(answer, f"{path[:20]} is answered", 60)
+
+
+def seconds(time):
+    return datetime.datetime.fromisoformat(time.replace("Z", "+00:00")).timestamp()
+
+
+def lines_of(path, *kinds):
+    return [line for line in map(json.loads, path.read_bytes().splitlines()) if line["kind"] in kinds]
+
+
+def batch(url, tasks):
+    answer = apus.Client(url, timeout=60).call("POST", "/api/tasks/batch", tasks)
+    assert answer["rejected"] == 0, answer
+    return [result["id"] for result in answer["results"]]
+
+
+def settings_of(client):
+    def fields(path, name, *wanted):
+        return {entry["name"]: [entry[field] for field in wanted] for entry in client.call("GET", path)[name]}
+
+    queue = client.call("GET", "/api/queues/mail")["settings"]
+    return [
+        {name: value for name, value in queue.items() if name != "paused"}, client.call("GET", "/api/apps"),
+        client.call("GET", "/api/subscriptions"), fields("/api/schedules", "schedules", "cron", "task"),
+    ]
+
+
+def fill(source):
+    """Returns what the tasks are called here, and the ids of the many."""
+    client = source.client
+    client.call("PUT", "/api/apps/shop", {"types": {"resize": {"timeout": 7}}, "queues": {"mail": {"weight": 2, "concurrency": 3}}})
+    client.call("PATCH", "/api/queues/mail", {"concurrency": 5})
+    client.call("PATCH", "/api/queues/held", {"paused": True})
+    client.call("PUT", "/api/subscriptions/audit", {"topic": "orders.#", "task": {"task_type": "echo"}})
+    client.call("PUT", "/api/schedules/yearly", {"cron": "@yearly", "task": {"task_type": "noop", "queue": "mail"}})
+    many = []
+    for number, url in enumerate(source.urls):
+        many += batch(url, [{"task_type": "noop", "payload": "x" * 1000, "queue": "later", "delay": 86_400}] * 900)
+        many += batch(url, [{"task_type": "noop", "queue": "later", "delay": 86_400, "idempotency_key": f"{number}/{key}"} for key in range(100)])
+    named = {
+        "large": client.submit("echo", LARGE), "letter": client.submit("fail", {"retryable": False}),
+        "parent": client.submit("echo", 7, queue="held"), "once": client.submit("noop", queue="held", delivery="at_most_once"),
+        "keyed": client.submit("echo", 1, queue="held", idempotency_key="order-7"), "leased": client.submit("resize", 1),
+    }
+    named["child"] = client.submit("gather", depends_on=[named["parent"]])
+    named |= {f"lane {number}": client.submit("sleep", {"milliseconds": 2}, queue="held", ordering_key="a") for number in range(5)}
+    # The first step waits for the last, and all together are larger than a page or a request.
+    steps = [{"ref": "sum", "task_type": "gather", "depends_on": ["done", "last"]}, {"ref": "done", "task_type": "echo", "payload": 1}]
+    steps += [{"ref": f"s{number}", "task_type": "noop", "payload": "y" * 50_000} for number in range(45)]
+    steps += [{"ref": "last", "task_type": "echo", "payload": 2, "queue": "held"}]
+    named["workflow"] = client.call("POST", "/api/workflows", {"tasks": steps})["id"]
+    asked = {"worker": "w", "task_types": ["resize"], "wait": 5, "lease_seconds": 600}
+    lease = until(lambda: client.call("POST", "/api/leases", asked)["leases"], "a lease")[0]["lease"]
+    client.call("POST", f"/api/leases/{lease}/progress", {"checkpoint": {"row": 7}})
+    assert client.result(named["large"]) == LARGE
+    until(lambda: client.task(named["letter"])["status"] == "failed", "a dead letter")
+    return named, many
+
+
+@contextlib.contextmanager
+def load(urls):
+    """Submits tasks meanwhile. Yields the list of those that are acknowledged."""
+    acknowledged, is_over = [], threading.Event()
+
+    def submit():
+        client = apus.Client(*urls, timeout=60)
+        while not is_over.is_set():
+            acknowledged.append(client.submit("noop", queue="later", delay=86_400))
+
+    thread = threading.Thread(target=submit)
+    thread.start()
+    try:
+        until(lambda: len(acknowledged) > 10, "the load has begun")
+        yield acknowledged
+    finally:
+        is_over.set()
+        thread.join()
+
+
+def test_a_backup_under_load_and_a_kill_is_restored_twice_with_a_kill(tmp_path):
+    file, again = tmp_path / "first.ndjson", tmp_path / "again.ndjson"
+    with Cluster(tmp_path / "source", 3) as source:
+        named, many = fill(source)
+        with load(source.urls) as acknowledged:
+            promised = {*many, *named.values(), *acknowledged}
+            pages, after = [], ""
+            while after is not None:
+                if len(pages) == 2:
+                    source.run("kill", "2")
+                pages.append(patiently(source.urls[2 * (len(pages) % 2)], f"/api/export?after={after}"))
+                after = json.loads(pages[-1].splitlines()[-1]).get("after")
+        settings, documents = settings_of(source.client), {id: source.client.task(id) for id in [*many[::100], named["letter"]]}
+    file.write_bytes(b"".join(pages))
+    told = collections.Counter(line["id"] for line in lines_of(file, "task", "workflow"))
+    assert len(pages) > 4 and promised <= told.keys() and set(told.values()) == {1}
+    end, = lines_of(file, "end")
+    assert end["tasks"] + end["workflows"] == len(told)
+    assert end["crc32"] == zlib.crc32(b"".join(file.read_bytes().splitlines(keepends=True)[:-1]))
+
+    with Cluster(tmp_path / "target", 3) as target:
+        client = target.client
+        # Up to the middle of the workflow. Then a node dies, and its key shards move.
+        lines = file.read_bytes().splitlines(keepends=True)
+        middle = next(number for number, line in enumerate(lines) if line.startswith(b'{"kind":"workflow"')) + 20
+        first = json.loads(patiently(target.urls[0], "/api/import?paused=true", b"".join(lines[:middle])))
+        assert {"default", "held", "later", "mail"} <= {*first["paused"]}
+        target.run("kill", "3")
+        assert json.loads(target.run("restore", file, "--paused", "--json").stdout)["known"] > first["tasks"]
+        target.run("restart", "3")
+        third = client.restore(file, paused=True)
+        assert (third["tasks"], third["workflows"], third["keys"], third["settings"], third["known"]) == (0, 0, 0, 0, len(told))
+
+        client.backup(again)
+        assert collections.Counter(line["id"] for line in lines_of(again, "task", "workflow")) == told
+        assert {(line["key"], line["id"]) for line in lines_of(again, "key")} == {(line["key"], line["id"]) for line in lines_of(file, "key")}
+        assert settings_of(client) == settings
+        for id, document in documents.items():
+            restored = client.task(id)
+            same = ("status", "payload", "queue", "priority", "created_at", "finished_at", "error", "attempt")
+            assert [restored[field] for field in same] == [document[field] for field in same]
+            if document["run_at"]:
+                # Each node turns its own steady clock into that time.
+                assert abs(seconds(restored["run_at"]) - seconds(document["run_at"])) < 5
+        assert client.result(named["large"]) == LARGE
+        assert client.task(named["once"])["error"]["type"] == "interrupted"
+        assert client.submit("echo", 1, queue="held", idempotency_key="order-7") == named["keyed"]
+
+        for queue in ("default", "held"):
+            target.run("queues", "resume", queue)
+        assert "7" in json.dumps(client.result(named["child"]))
+        client.result(named["lane 4"])
+        lane = [client.task(named[f"lane {number}"]) for number in range(5)]
+        assert all(one["finished_at"] <= other["started_at"] for one, other in zip(lane, lane[1:], strict=False))
+        workflow = until(lambda: (seen := client.call("GET", f"/api/workflows/{named['workflow']}"))["finished_at"] and seen, "it ends", 60)
+        assert workflow["status"] == "completed" and [step["status"] for step in workflow["tasks"]] == ["completed"] * 48
+        asked = {"worker": "w", "task_types": ["resize"], "wait": 5}
+        leased, = until(lambda: client.call("POST", "/api/leases", asked)["leases"], "a lease")
+        assert (leased["task"]["id"], leased["task"]["checkpoint"]) == (named["leased"], {"row": 7})
+
+
+@pytest.fixture
+def lone(tmp_path):
+    """A cluster of one, whose settings no other test sees."""
+    (tmp_path / "node").mkdir()
+    made = Node(tmp_path / "node")
+    yield made
+    made.end()
+
+
+def verb(node, *arguments):
+    return subprocess.run([BINARY, *map(str, arguments), "--node", node.url], capture_output=True, text=True, timeout=120, check=False)
+
+
+def test_a_file_that_is_not_whole_changes_nothing(lone, tmp_path):
+    client, file = apus.Client(lone.url), tmp_path / "apus.ndjson"
+    client.call("PATCH", "/api/queues/mail", {"weight": 3})
+    client.submit("noop", delay=3600)
+    assert asyncio.run(apus.AsyncClient(lone.url).backup(file))["tasks"] == 1
+    client.call("PATCH", "/api/queues/mail", {"weight": 4})
+    lines = file.read_bytes().splitlines(keepends=True)
+    for broken, words in ((lines[:-1], "lacks the last line"), (lines[:-2] + lines[-1:], "another checksum"), ([], "lacks the last line")):
+        (tmp_path / "broken").write_bytes(b"".join(broken))
+        with pytest.raises(ValueError, match=words):
+            client.restore(tmp_path / "broken")
+        done = verb(lone, "restore", tmp_path / "broken")
+        assert done.returncode == 1 and words in done.stderr
+    task = json.loads(lines[-2])
+    flipped = task["data"][:40] + ("B" if task["data"][40] == "A" else "A") + task["data"][41:]
+    for last, words in (
+        (json.dumps(task | {"data": flipped}).encode(), b"damaged"), (b'{"kind":"token"}', b"kind"), (b"[1]", b"no line of a backup"),
+        (b'{"kind":"backup","version":2}', b"another version"), (lines[-1], b"another checksum"),
+    ):
+        status, text = ask(lone.url, "/api/import", lines[0] + lines[1] + last)
+        assert status == 422 and b"line 3" in text and words in text, text
+    cursor = json.loads(lines[2])["after"]
+    for wrong in ("x", cursor[:-1], ("1" if cursor[0] == "0" else "0") + cursor[1:]):
+        assert ask(lone.url, f"/api/export?after={wrong}")[0] == 422
+
+    def weight():
+        return client.call("GET", "/api/queues/mail")["settings"]["weight"]
+
+    assert client.restore(file, keep_settings=True)["known"] == 1 and weight() == 4
+    assert verb(lone, "apply", file).stdout == "1 settings, 1 changed\n" and weight() == 3
+
+
+def test_a_file_of_version_1_is_restored(lone):
+    """The file never changes: a backup lies on its shelf for longer than a release lasts."""
+    client, file = apus.Client(lone.url), pathlib.Path(__file__).with_name("backup-1.ndjson")
+    report = client.restore(file)
+    assert (report["settings"], report["tasks"], report["workflows"]) == (3, 3, 1)
+    client.call("PATCH", "/api/queues/held", {"paused": False})
+    assert [client.result(line["id"]) for line in lines_of(file, "task")] == ["alone", "first", "second"]
+
+
+def test_a_file_has_no_tokens_and_only_its_owner_reads_it(lone, tmp_path):
+    lone.ask("POST", "/api/tokens/mailer", {"scopes": ["submit"]})
+    assert verb(lone, "backup", tmp_path / "verb", "--only-settings").returncode == 0
+    apus.Client(lone.url).backup(tmp_path / "library", only_settings=True)
+    for file in (tmp_path / "verb", tmp_path / "library"):
+        assert [json.loads(line)["kind"] for line in file.read_text().splitlines()] == ["backup", "end"]
+        assert stat.S_IMODE(file.stat().st_mode) == 0o600
+
+
+def test_only_a_schedule_makes_backups_into_a_folder_or_to_a_server(tmp_path):
+    received = {}
+
+    class Store(http.server.BaseHTTPRequestHandler):
+        def do_PUT(self):
+            received[self.path] = (self.headers["X-Key"], self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response(201)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+        def log_message(self, *_):
+            pass
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Store) as store, Cluster(tmp_path / "home", 1) as cluster:
+        threading.Thread(target=store.serve_forever, daemon=True).start()
+        client = cluster.client
+        with pytest.raises(apus.Refused, match="only a schedule"):
+            client.submit("apus.backup", {})
+        with pytest.raises(apus.Refused, match="only a schedule"):
+            client.call("POST", "/api/workflows", {"tasks": [{"ref": "a", "task_type": "apus.backup"}]})
+        waiting = client.submit("noop", delay=3600)
+        payloads = {
+            "folder": {"folder": "hourly", "keep": 2}, "outside": {"folder": "../work"},
+            "server": {"url": f"http://127.0.0.1:{store.server_port}/{{name}}.{{part}}", "headers": {"X-Key": "k"}},
+        }
+        for name, payload in payloads.items():
+            client.call("PUT", f"/api/schedules/{name}", {"interval": 1, "task": {"task_type": "apus.backup", "payload": payload}})
+
+        def tasks(schedule, status):
+            return client.call("GET", f"/api/tasks?schedule={schedule}&status={status}")["tasks"]
+
+        until(lambda: len(tasks("folder", "completed")) >= 3 and tasks("server", "completed") and tasks("outside", "failed"), "backups", 60)
+        for name in payloads:
+            client.call("DELETE", f"/api/schedules/{name}")
+        until(lambda: not client.call("GET", "/api/tasks?status=pending,processing")["tasks"], "the last ones have ended")
+        store.shutdown()
+        assert "payload.folder" in tasks("outside", "failed")[0]["error"]["message"]
+        newest = [pathlib.Path(client.result(task["id"])["file"]) for task in tasks("folder", "completed")[:2]]
+        assert sorted((tmp_path / "home/backups/hourly").iterdir()) == sorted(newest)
+        sent = client.result(tasks("server", "completed")[0]["id"])
+        key, body = received[f"/{sent['name']}.000001"]
+        assert (key, sent["parts"], sent["bytes"]) == ("k", 1, len(body))
+        (tmp_path / "sent").write_bytes(body)
+        for file in (newest[0], tmp_path / "sent"):
+            assert waiting in [line["id"] for line in lines_of(file, "task")]
+            assert client.restore(file, keep_settings=True)["tasks"] == 0
