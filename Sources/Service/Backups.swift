@@ -96,7 +96,6 @@ extension TaskSpec {
 }
 
 extension Limits {
-    public static let vocabularyOfBackups: UInt64 = 4
     /// For how long a backup or a restore asks again while ledgers are away.
     public static let pagePatience = Duration.seconds(60)
 }

@@ -311,6 +311,8 @@ def test_only_a_schedule_makes_backups_into_a_folder_or_to_a_server(tmp_path):
         until(lambda: not client.call("GET", "/api/tasks?status=pending,processing")["tasks"], "the last ones have ended")
         store.shutdown()
         assert "payload.folder" in tasks("outside", "failed")[0]["error"]["message"]
+        with pytest.raises(apus.Refused, match="keeps its payload"):
+            client.call("POST", f"/api/tasks/{tasks('outside', 'failed')[0]['id']}/retry", {"payload": payloads["server"]})
         newest = [pathlib.Path(client.result(task["id"])["file"]) for task in tasks("folder", "completed")[:2]]
         assert sorted((tmp_path / "home/backups/hourly").iterdir()) == sorted(newest)
         sent = client.result(tasks("server", "completed")[0]["id"])

@@ -41,7 +41,10 @@ import Testing
     }
 
     private func step(_ number: UInt64) -> TaskRecord {
-        task(number) { $0.workflow = WorkflowPart(workflow: Sample.task(1), ref: "\(number)", role: .step) }
+        task(number) { spec in
+            spec.workflow = WorkflowPart(workflow: Sample.task(1), ref: "\(number)", role: .step)
+            if number % 5 != 0 { spec.group = "g\(number % 2)" }
+        }
     }
 
     private func key(_ text: String, for number: UInt64, _ bench: OwnerBench) -> KeyBinding {
@@ -71,6 +74,16 @@ import Testing
         let bench = bench()
         restore([.key(key("late", for: 3, bench)), .task(task(2)), .task(task(3))], into: bench)
         #expect(try parts(of: bench, newest: Sample.task(2)).flatMap(\.self) == [.task(task(2))])
+    }
+
+    @Test(arguments: [3, 4] as [UInt64]) func aWaitForWhatCameAfterItsBeginningBeginsAgain(awaited: UInt64) throws {
+        let bench = bench()
+        var waiting = task(2)
+        waiting.suspend(Suspension(tasks: [Sample.task(awaited)]), until: bench.now + .seconds(60))
+        restore([.task(waiting)], into: bench)
+        let told = try parts(of: bench, newest: Sample.task(3)).flatMap(\.self).first?.record
+        #expect(told?.status == (awaited == 3 ? .blocked : .pending))
+        #expect(told?.awaited.count == (awaited == 3 ? 1 : 0))
     }
 
     @Test func aWorkflowDecidesNothingBeforeItsClosingAlsoAfterATakeover() {

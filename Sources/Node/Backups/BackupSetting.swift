@@ -70,13 +70,17 @@ struct BackupSetting: Sendable {
 
     /// The queues that it names, or whose tasks it makes by itself.
     var queues: [String] {
+        if case .queue = operation { return [name] }
+        return scheduledTasks.map(\.queue)
+    }
+
+    var needsNewWords: Bool { scheduledTasks.contains(where: \.needsNewWords) }
+
+    private var scheduledTasks: [TaskSpec] {
+        var schedules: [ScheduleSettings] = []
+        if case .schedule(let schedule) = operation { schedules = [schedule] }
+        if case .app(let app) = operation { schedules = app.schedules }
         // Dropped: a task that cannot be read does not fire, and the report of its schedule says so.
-        func queue(of schedule: ScheduleSettings) -> String? { (try? TaskSpec(encoded: schedule.task))?.queue }
-        switch operation {
-        case .queue(let name, _): return [name]
-        case .schedule(let schedule): return [queue(of: schedule)].compactMap(\.self)
-        case .app(let app): return app.schedules.compactMap(queue)
-        default: return []
-        }
+        return schedules.compactMap { try? TaskSpec(encoded: $0.task) }
     }
 }

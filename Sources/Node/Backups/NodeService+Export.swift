@@ -120,7 +120,7 @@ extension NodeService {
 
     /// An earlier version would not even refuse the questions, and could not read what a restore writes.
     func requireBackups(in view: View) async throws(BackupFailure) {
-        switch await hindrance(to: Limits.vocabularyOfBackups, in: view) {
+        switch await hindrance(to: Limits.vocabularyOfWaits, in: view) {
         case nil: break
         case .tooOld(let name): throw .tooOld(name)
         case .silent(let name): throw .unavailable("\(name) does not answer")

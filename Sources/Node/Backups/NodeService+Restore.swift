@@ -16,6 +16,14 @@ extension NodeService {
         if !settings.isEmpty || !lines.items.isEmpty {
             try await inOneView { (view) async throws(BackupFailure) in try await requireBackups(in: view) }
         }
+        // Nodes of 1f272f2 cannot read the entry `restored`, whatever its task says.
+        if !lines.items.isEmpty || settings.contains(where: \.needsNewWords) {
+            switch await useNewWords() {
+            case nil: break
+            case .olderMember(let name)?: throw .tooOld(name)
+            case .some: throw .unavailable("not all members are known yet to read what a restore writes")
+            }
+        }
         if options.pauses {
             report.paused = Set(settings.flatMap(\.queues) + lines.items.flatMap(\.entry.queues)).sorted()
             _ = try await change(all: report.paused.map { .queue($0, [.isPaused(true)]) })

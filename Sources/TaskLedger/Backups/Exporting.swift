@@ -107,33 +107,30 @@ private struct ExportWalk {
 
     /// Also those that came after the export began: a step that is told as completed may have added them.
     private mutating func tellSteps(of root: TaskRecord, after step: TaskID?, _ ledger: TaskOwner.Owned) -> Bool {
-        for id in Self.first(room.left + 1, of: ledger.workflows[root.id]?.members ?? [], after: step) {
-            guard take(ledger.primary.state[id].map { .step(told($0)) }, at: .task(root.id, step: id)) else {
-                return false
-            }
+        var members = SortedChunks<TaskID>()
+        for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
+        let groups: [SortedChunks<TaskID>] = ledger.workflows[root.id]?.groups.map(\.members) ?? []
+        let lists = [members] + groups
+        var last = step
+        while let id = lists.compactMap({ ids in ids.place(after: last).map { ids[$0] } }).min() {
+            last = id
+            let entry: BackupEntry? = ledger.primary.state[id].map { .step(told($0)) }
+            guard take(entry, at: .task(root.id, step: id)) else { return false }
         }
         return take(.closing(root.id, told(root)))
     }
 
-    /// The lowest ones, at least so many if there are. Sorting all for each part would take longer than a step may.
-    private static func first(_ count: Int, of ids: some Sequence<TaskID>, after start: TaskID?) -> [TaskID] {
-        var found: [TaskID] = []
-        var last: TaskID?
-        for id in ids where start.map({ $0 < id }) ?? true && last.map({ id < $0 }) ?? true {
-            found.append(id)
-            guard found.count >= 2 * count + 64 else { continue }
-            found.sort()
-            found.removeLast(found.count - count)
-            last = found.last
-        }
-        return found.sorted()
-    }
-
-    /// A delivery that is newer than the export is not in it, so its task has to make it again.
+    /// What is newer than the export is not in it. So a task has to make such a delivery again, and has to begin such a wait again.
     private func told(_ record: TaskRecord) -> TaskRecord {
-        guard record.isCalledBack, let delivery = record.deliveryID, delivery > request.newest else { return record }
         var record = record
-        record.isCalledBack = false
+        let newest = request.newest
+        if record.isCalledBack, let delivery = record.deliveryID, delivery > newest { record.isCalledBack = false }
+        if record.isSuspended, record.awaited.contains(where: { $0.isOpen && $0.id > newest }) {
+            record.awaited = record.awaited.filter { !$0.isOpen }
+            record.awaitsAny = false
+            record.due = nil
+            record.status = .pending
+        }
         return record
     }
 

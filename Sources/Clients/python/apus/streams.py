@@ -26,6 +26,9 @@ class AsyncClient(apus._Steps):
         apus._Steps.__init__(made, nodes)
         return made
 
+    async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        return str(await apus._beside("outbox", "add_async")(cursor, {"task_type": task_type, "payload": payload} | apus._options(options)))
+
     async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
         """In a thread, since files make it wait."""
         return await asyncio.to_thread(self._in_thread().backup, path, **options)
