@@ -6,7 +6,7 @@ extension Route {
     static let all: [Route] =
         tasks + changes + answers + files + errors + letters + workflows + mending + queues + topics + schedules + apps
         + leases + taskTypes
-        + cluster + watching + past + node + nodes + clusterKey + tokens + documentation + metrics
+        + cluster + backups + watching + past + node + nodes + clusterKey + tokens + documentation + metrics
 
     private static let documentation: [Route] = [
         Route(

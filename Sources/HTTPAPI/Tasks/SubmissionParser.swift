@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 
@@ -138,7 +139,10 @@ struct SubmissionParser {
             return reader.report(
                 pointer, "must be 1...\(Limits.nameBytes) bytes without control characters, got \(quoted(type))")
         }
-        guard !type.hasPrefix(TaskSpec.reservedTypes) || TaskSpec.submittableTypes.contains(type) else {
+        guard
+            !type.hasPrefix(TaskSpec.reservedTypes) || TaskSpec.submittableTypes.contains(type)
+                || type == TaskSpec.backupType
+        else {
             return reader.report(
                 pointer,
                 "types that begin with \"\(TaskSpec.reservedTypes)\" are the cluster's own, got \(quoted(type))")
