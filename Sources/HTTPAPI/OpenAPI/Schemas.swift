@@ -9,8 +9,7 @@ enum Schemas {
 
     private static let subjects: [[String: JSONValue]] = [
         ofTasks, ofAnswers, ofMending, ofDeadLetters, ofErrors, ofWorkflows, ofQueues, ofTopics, ofSchedules, ofApps,
-        ofLeases, ofTaskTypes,
-        ofCluster, ofBackups, ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
+        ofLeases, ofTaskTypes, ofCluster, ofBackups, ofNodes, ofWatching, ofPast, ofMetrics, ofClusterKey, ofTokens,
         ["Problem": problem, "OpenAPI": ["type": "object"]],
     ]
 

@@ -5,8 +5,8 @@ extension Route {
     /// All there is.
     static let all: [Route] =
         tasks + changes + answers + files + errors + letters + workflows + mending + queues + topics + schedules + apps
-        + leases + taskTypes
-        + cluster + backups + watching + past + node + nodes + clusterKey + tokens + documentation + metrics
+        + leases + taskTypes + cluster + backups + watching + past + node + nodes + clusterKey + tokens + documentation
+        + metrics
 
     private static let documentation: [Route] = [
         Route(

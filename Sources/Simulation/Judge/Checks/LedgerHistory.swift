@@ -205,6 +205,7 @@ struct LedgerHistory {
             if let reason = history.waiting { return (.startedBlocked, "\(id) is leased, and \(reason)") }
             history.lease = lease.token
             history.leases.append(lease.token)
+        case .amended, .suspended, .released: break
         case .restored: return (.resurrected, "\(id) is restored, and no client has sent a backup")
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .calledBack, .bound:
@@ -395,6 +396,9 @@ struct LedgerHistory {
         case .bound(let bindings):
             fold(17)
             for binding in bindings { fold(binding.task.low) }
+        case .amended: fold(28)
+        case .suspended: fold(29)
+        case .released: fold(30)
         case .restored: fold(40)
         case .cancelRequested: fold(9)
         case .cancelled: fold(10)

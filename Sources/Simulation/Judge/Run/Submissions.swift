@@ -184,6 +184,7 @@ final class Submissions: @unchecked Sendable {
             known[id]?.priority = nil
         case .retry: known[id]?.isRetryAsked = true
         case .purge: known[id]?.isPurgeAsked = true
+        case .answer, .mend: break
         }
     }
 
