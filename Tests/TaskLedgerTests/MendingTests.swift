@@ -118,6 +118,15 @@ import Testing
         #expect(page?.parents.allSatisfy { $0.outcome?.result == [0x31] } == true)
     }
 
+    @Test func aJoinThatComesAfterItsGroupBegins() throws {
+        let bench = try Bench([("a", [], false)])
+        addGroup(0..<1, to: bench, join: nil)
+        try bench.complete(bench.starts()["g0"])
+        #expect(bench.starts().isEmpty)
+        addGroup(0..<0, to: bench)
+        #expect(bench.starts().keys.sorted() == ["sum"])
+    }
+
     @Test func aGroupIsCancelledAndMendedInSteps() throws {
         let bench = try Bench([("a", [], false)], tasksPerStep: 16)
         addGroup(0..<40, to: bench)

@@ -45,7 +45,8 @@ import Testing
     }
 
     private let home = Home()
-    private let (first, second) = (Sample.task(1), Sample.task(2))
+    private let first = Sample.task(1)
+    private let second = Sample.task(2)
 
     @Test func theLatestWinsUntilItsLimit() throws {
         let unique = Uniqueness(key: "k", onRepeat: .replace, atMost: 2500)
@@ -100,6 +101,15 @@ import Testing
         #expect(home.run() == ["[1,2]"])
         #expect(try home.send("2", unique, key: key, as: 2).task == first)
         #expect(home.run() == [])
+    }
+
+    @Test func noKeyNamesATaskThatASuccessorDoesNotAdopt() throws {
+        let unique = Uniqueness(key: "k", onRepeat: .keep)
+        _ = try home.send("1", unique)
+        #expect(try home.send("2", unique, key: "key") == .takenIn(first))
+        let successor = Home()
+        successor.node.adopt(try #require(home.node.copy(of: Sample.ledger)?.entries(after: 0)))
+        #expect(try successor.send("2", unique, key: "key", as: 2) == .accepted(second))
     }
 
     @Test func whatHasBegunTakesNothingInAndComesFirst() throws {

@@ -33,7 +33,7 @@ extension Route {
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManySchedules,
-                    .malformedHeader, .tooManyTaskTypes, .unavailable,
+                    .malformedHeader, .tooManyTaskTypes, .olderMember, .unavailable,
                 ]),
             handler: { try await $0.putSchedule($1) }),
         Route(
@@ -80,6 +80,7 @@ extension API {
         let now = clock()
         let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings)
         try await declareTypes(of: request)
+        if draft.task.needsNewWords { try await requireNewWords() }
         switch await service.setSchedule(draft) {
         case .made(let report):
             return json(

@@ -72,14 +72,16 @@ extension API {
         return try await carryOut(.mend([NewPayload(ref: "", payload: payload)]), for: id)
     }
 
-    /// Who may only submit could else have a backup sent anywhere, or anything signed as a callback.
+    /// Who may only submit could else have a backup sent anywhere, or anything signed as a callback. And a token with
+    /// patterns could start any workflow.
     private func refuseOwnPayload(of id: TaskID) async throws(Problem) {
         switch await service.task(id, wait: nil) {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
             throw Problem.invalid(
                 "/payload", "a task of the type \(task.spec.type) keeps its payload: retry it without one")
+        case .found(let task): if let problem = await objection(to: task.spec) { throw problem }
         case .unavailable(let reason): throw Problem.unavailable(reason)
-        case .found, .archived, .unknown, .expired: break
+        case .archived, .unknown, .expired: break
         }
     }
 

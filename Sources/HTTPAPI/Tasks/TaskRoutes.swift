@@ -416,12 +416,7 @@ extension API {
         let id = try taskID(request)
         let gone = Problem(.alreadyFinished, "task \(id) has ended: nothing is left to cancel", id: id)
         switch try await ask(about: id, gone: gone, { try await service.cancel(id) }) {
-        case .cancelled(let task):
-            if task.spec.type == TaskSpec.nestedType, let inner = task.awaited.last {
-                // Dropped: the task is cancelled, and its document names the workflow for who wants to make sure.
-                _ = try? await service.cancel(inner.id)
-            }
-            return json(TaskDocument(task), reserving: size(of: task))
+        case .cancelled(let task): return json(TaskDocument(task), reserving: size(of: task))
         case .requested(let task): return json(TaskDocument(task), status: .accepted, reserving: size(of: task))
         case .finished(let task):
             throw Problem(.alreadyFinished, "task \(id) is \(task.status.name): nothing is left to cancel", id: id)

@@ -56,7 +56,7 @@ extension Route {
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
-                    .tooManySubscriptions, .tooManyTaskTypes, .unavailable,
+                    .tooManySubscriptions, .tooManyTaskTypes, .olderMember, .unavailable,
                 ]),
             handler: { try await $0.subscribe($1) }),
         Route(
@@ -193,6 +193,7 @@ extension API {
                 task.type, nearest: nearestName(to: task.type, among: types), at: "/task/task_type")
         }
         guard task.callbackURL == nil || service.signsCallbacks else { throw Problem.callbackUnsigned }
+        if task.needsNewWords { try await requireNewWords() }
         let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
         _ = try await changeSettings(.subscribe(subscription))
         return json(

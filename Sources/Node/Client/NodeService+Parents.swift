@@ -81,10 +81,13 @@ extension NodeService {
     }
 
     /// Tasks that wait for others are accepted only if those exist. Their signals become tasks first.
+    /// - Parameter isWanted: whether the one at a position may be accepted at all: no signal is made for another.
     /// - Returns: the refusals of those that are not, by position.
-    func findParents(of specs: inout [TaskSpec]) async -> [Int: SubmissionRefusal] {
+    func findParents(
+        of specs: inout [TaskSpec], where isWanted: (Int) -> Bool = { _ in true }
+    ) async -> [Int: SubmissionRefusal] {
         var refusals = await refusedForParents(specs)
-        let waiting = specs.indices.filter { refusals[$0] == nil && !specs[$0].signals.isEmpty }
+        let waiting = specs.indices.filter { refusals[$0] == nil && !specs[$0].signals.isEmpty && isWanted($0) }
         guard !waiting.isEmpty else { return refusals }
         let wanted = waiting.flatMap { place in
             // The time of a task that waits for a client has not begun.

@@ -30,12 +30,13 @@ final class NodeService: ClusterService {
         let known = await taskTypes(for: wanted)
         let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
         let nearest = Dictionary(uniqueKeysWithValues: unknown)
-        let parents = await findParents(of: &specs)
-        let refusals = specs.enumerated().map { position, spec -> SubmissionRefusal? in
+        let objections = specs.map { spec -> SubmissionRefusal? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             // Nobody is told of anything without a signature.
-            return spec.callbackURL != nil && !signsCallbacks ? .callbackUnsigned : parents[position]
+            return spec.callbackURL != nil && !signsCallbacks ? .callbackUnsigned : nil
         }
+        let parents = await findParents(of: &specs) { objections[$0] == nil }
+        let refusals = objections.enumerated().map { position, objection in objection ?? parents[position] }
         let fit = zip(specs, refusals).filter { $0.1 == nil }.map(\.0)
         return merged(
             fit.isEmpty ? [] : await accept(fit), refusals.compactMap { $0.map { .refused($0) } },

@@ -23,6 +23,7 @@ extension OwnedQueue {
             case .ended(let record):
                 ends.tell(record.id, record)
                 if watchers.has(record.id) { ended.append(record) }
+                if record.status != .completed, record.spec.type == TaskSpec.nestedType { cancelWorkflow(of: record) }
                 node.outcomes.ended(record)
                 node.meters.onLoop.retries.ended(record)
                 node.configuration.whenEnded?(record, node.timestamp)

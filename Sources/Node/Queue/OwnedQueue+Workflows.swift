@@ -13,6 +13,25 @@ extension OwnedQueue {
             at: node.now, timestamp: node.timestamp, microseconds: node.scheduler.microsecondsSince1970)
     }
 
+    /// A task has ended while it waited for the workflow that it has started. A new owner hears of that end again, and asks again.
+    func cancelWorkflow(of task: TaskRecord) {
+        guard let inner = task.awaited.last, inner.isOpen else { return }
+        let service = NodeService(node)
+        Task.detached(executorPreference: node.handlerExecutor) { [node] in
+            let deadline = node.now + Limits.requestPatience
+            while node.now < deadline {
+                do throws(Untold) {
+                    _ = try await service.cancel(inner.id)
+                    return
+                } catch {
+                    guard case .unavailable = error else { return }
+                    await service.sleep(Limits.unknownInterval)
+                }
+            }
+            node.logger.warning("a workflow goes on though its task has ended", metadata: ["workflow": "\(inner.id)"])
+        }
+    }
+
     /// Without payloads, results and histories; nil: this node does not own it, or may not tell of it. Ends that are not
     /// committed are not told.
     func workflow(_ id: TaskID) -> [TaskRecord]? {

@@ -56,9 +56,15 @@ extension TaskOwner {
         }
     }
 
+    /// Those that stay for their workflows do not count: one group may have more than the bound, and would push out all others.
     private func isBeyondBounds(_ index: Int) -> Bool {
-        ledgers[index].primary.state.letterCount > settings.retention.deadLetters
-            || ledgers[index].primary.state.letterCost > settings.retention.deadLetterBytes
+        let count = ledgers[index].primary.state.letterCount
+        let apart =
+            ledgers[index].letters.count - ledgers[index].archivedLetters.count - ledgers[index].unwrittenLetters.count
+        guard count > apart else { return false }
+        let cost = ledgers[index].primary.state.letterCost
+        return count - apart > settings.retention.deadLetters
+            || cost - cost / count * apart > settings.retention.deadLetterBytes
     }
 
     /// How far a sweep of all dead letters has come.

@@ -148,6 +148,16 @@ extension TaskOwner {
         let bytes = settings.hasRegistry && !isHome ? kept.outcomeBytes / Limits.rememberedLedgers : kept.outcomeBytes
         var held: [TaskID] = []
         var rest = settings.tasksPerStep
+        let mendable = ledgers[index].mendable.tasks
+        // Where bytes are short, failed workflows keep no more tasks than there are other outcomes.
+        while rest > 0, let oldest = ledgers[index].mendable.oldest,
+            ledgers[index].mendable.tasks > kept.mendableTasks || limit == 0
+                || ledgers[index].primary.state.outcomeCost > bytes
+                    && ledgers[index].mendable.tasks > ledgers[index].archived.count && ledgers[index].leaving.isEmpty
+        {
+            rest -= 1
+            giveUpMending(oldest, in: index)
+        }
         while rest > 0,
             ledgers[index].archived.count + held.count > limit || ledgers[index].primary.state.outcomeCost > bytes,
             let oldest = ledgers[index].archived.popFirst()
@@ -156,14 +166,6 @@ extension TaskOwner {
             if !letGo(of: oldest, in: index) { held.append(oldest) }
         }
         ledgers[index].archived.prepend(contentsOf: held)
-        let mendable = ledgers[index].mendable.tasks
-        while rest > 0, let oldest = ledgers[index].mendable.oldest,
-            ledgers[index].mendable.tasks > kept.mendableTasks || limit == 0
-                || ledgers[index].archived.isEmpty && ledgers[index].primary.state.outcomeCost > bytes
-        {
-            rest -= 1
-            giveUpMending(oldest, in: index)
-        }
         let hasMoreToLetGo = mendable > 0 || !ledgers[index].leaving.isEmpty
         // A moment later if the first one still owes its callback.
         while rest > 0, let oldest = ledgers[index].archivedFiles.first, lacksFileRoom, letGo(of: oldest, in: index) {

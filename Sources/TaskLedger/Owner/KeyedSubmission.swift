@@ -145,7 +145,11 @@ extension TaskOwner {
         for specs: [TaskSpec], keys: [KeyName]? = nil, in index: Int, at now: Instant
     ) -> KeyedRefusal? {
         guard fitting(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
-        let bytes = (keys ?? specs.compactMap(\.keyName)).reduce(0) { $0 + KeyBindings.cost(of: PackedName($1)) }
+        // A unique key may be bound as well, or a mark in its lane.
+        let unique = specs.compactMap { $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.holder) }
+        let bytes = ((keys ?? specs.compactMap(\.keyName)) + unique).reduce(0) {
+            $0 + KeyBindings.cost(of: PackedName($1))
+        }
         #if PLANTED_BUGS
         if PlantedBug.isActive(.keysUnbounded) { return nil }
         #endif

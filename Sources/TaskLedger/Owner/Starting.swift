@@ -39,7 +39,7 @@ extension TaskOwner {
             let waits =
                 record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery || isUnwitnessed(record, in: index)
-                || record.seldom != nil || record.run > 1 && record.spec.workflow != nil
+                || record.seldom != nil || record.spec.hasNovelties || record.run > 1 && record.spec.workflow != nil
             #if PLANTED_BUGS
             if PlantedBug.isActive(.onceBeforeCommit), !isSolitary {
                 self.record(.leased(record.id, lease), in: index)

@@ -52,7 +52,7 @@ extension TaskOwner {
         let kept: TaskID? =
             switch spec.unique?.until {
             case .start, nil: open?.isUnleased == true ? last : nil
-            case .end: open?.id ?? (spec.isSignal ? held : nil)
+            case .end: open?.id ?? held.flatMap { spec.isSignal && mayKnowValue(of: $0, in: index) ? $0 : nil }
             case .period: held
             }
         guard let kept else { return nil }
@@ -63,9 +63,16 @@ extension TaskOwner {
         {
             amend(kept, Amendment(expiry: expiry, binding: binding), in: index)
         } else if let binding {
-            record(.bound([binding]), in: index)
+            // Not `bound`: a successor adopts that from a tail, and the key would name a task that it has not adopted.
+            amend(kept, Amendment(binding: binding), in: index)
         }
         return kept
+    }
+
+    /// Without a registry a signal that had to make room is gone: its name is free.
+    private func mayKnowValue(of signal: TaskID, in index: Int) -> Bool {
+        settings.hasRegistry || signal.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
+            || ledgers[index].primary.state.has(signal)
     }
 
     private func binding(of spec: TaskSpec, to task: TaskID, at now: Instant) -> KeyBinding? {

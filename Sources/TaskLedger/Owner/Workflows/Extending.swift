@@ -61,6 +61,8 @@ extension TaskOwner {
         let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.step(ref) == nil } }
         guard mayRepeat || specs.allSatisfy({ $0.workflow.map { isFree($0.ref) } ?? false }) else { return .taken }
         acceptTogether(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
+        // Its group may be over already.
+        if specs.contains(where: { $0.join != nil }) { stirred.insert(root) }
         meters.noteArrivals(specs, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: request))
         return .done
