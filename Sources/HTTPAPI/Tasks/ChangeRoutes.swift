@@ -67,8 +67,22 @@ extension API {
         let payload = try MendingParser.payload(of: request)
         if let response = await retryWithWorkflow(id, payload) { return response }
         guard let payload else { return try await carryOut(.retry, for: id) }
+        try await refuseOwnPayload(of: id)
         try await requireNewWords()
         return try await carryOut(.mend([NewPayload(ref: "", payload: payload)]), for: id)
+    }
+
+    /// Who may only submit could else have a backup sent anywhere, or anything signed as a callback. And a token with
+    /// patterns could start any workflow.
+    private func refuseOwnPayload(of id: TaskID) async throws(Problem) {
+        switch await service.task(id, wait: nil) {
+        case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
+            throw Problem.invalid(
+                "/payload", "a task of the type \(task.spec.type) keeps its payload: retry it without one")
+        case .found(let task): if let problem = await objection(to: task.spec) { throw problem }
+        case .unavailable(let reason): throw Problem.unavailable(reason)
+        case .archived, .unknown, .expired: break
+        }
     }
 
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws -> Response {
