@@ -169,6 +169,48 @@ REQUESTS = {
         ("POST", "/api/workflows/#8/tasks", {"tasks": [step("more", depends_on=["wait"])]}),
         ("POST", "/api/workflows/#8/tasks", {"name": "x"}), get("/api/workflows/#8"), ("DELETE", "/api/workflows/#8", None),
         get("/api/workflows/#8?until=over")],
+    "unique keys": [
+        task(unique="k-{{payload.a.0}}", payload={"a": [7]}), task(unique="k-7", payload=2), get("/api/tasks/#0"),
+        *(task(unique={"key": "r", "on_repeat": "replace", "at_most": 900}, payload=n) for n in (1, 2)), get("/api/tasks/#1"),
+        *(task(unique={"key": "a", "on_repeat": "append", "size": 3}, payload=n, idempotency_key=f"append-{n}") for n in (1, 2, 2)),
+        get("/api/tasks/#2"), task(unique={"key": "a", "on_repeat": "replace"}), get("/api/tasks/#3/why"), ("DELETE", "/api/tasks/#0", None),
+        task(unique="k-7"), task(unique={"key": "p", "until": 600}), ("DELETE", "/api/tasks/#5", None), task(unique={"key": "p", "until": 600}),
+        *(task(unique=value) for value in (
+            "", LONG, 7, {}, {"key": 7}, {"ky": "k"}, "{{payload.b}}", "{{topic}}", {"key": "k", "on_repeat": "add"}, {"key": "k", "until": "ever"},
+            {"key": "k", "until": 0}, {"key": "k", "at_most": 1, "size": 2, "align": 1}, {"key": "k", "on_repeat": "append", "size": 1},
+            {"key": "k", "on_repeat": "append", "align": 60}, {"key": "k", "on_repeat": "replace", "until": "end"})),
+        task(unique="k", ordering_key="k"), task(unique="k", depends_on=["#0"]), task(unique="{{payload}}", payload=LONG),
+        ("PUT", "/api/schedules/unique", {"interval": 5, "task": {"task_type": "echo", "unique": "k"}}),
+        ("POST", "/api/workflows", {"tasks": [step("a", unique="k")]})],
+    "people and signals": [
+        ("POST", "/api/tasks", {"task_type": "apus.wait", "payload": "may I?"}), get("/api/tasks/#0"), get("/api/tasks/#0/why"),
+        ("POST", "/api/tasks", {"task_type": "apus.wait", "depends_on": ["#0"], "expires_in": 600}), get("/api/tasks/#1"),
+        ("POST", "/api/tasks/#1/complete", {}), ("POST", "/api/tasks/#0/complete", {"reslt": 1}), ("POST", "/api/tasks/#0/complete", {"result": 1}),
+        ("POST", "/api/tasks/#0/fail", {}), ("POST", "/api/tasks/#1/fail", {"message": "no"}),
+        ("POST", "/api/tasks", {"task_type": "gather", "depends_on": [{"signal": "answers"}]}), get("/api/tasks/#2/why"),
+        ("POST", "/api/tasks/#2/complete", {}), ("POST", "/api/signals/answers", {"a": 1}), ("POST", "/api/signals/answers", 2),
+        get("/api/tasks/#2?wait=20"), get("/api/tasks/#2/parents"), ("POST", f"/api/signals/{LONG}", 1), get(f"/api/files/{NOBODY}"),
+        get("/api/files/#0"), ("POST", "/api/files?ttl=0", 1), ("POST", "/api/files?name=a", [1]),
+        *(task(depends_on=value) for value in ([{}], [{"signal": ""}], [{"signal": 7}], [{"signl": "a"}], [{"signal": "a"}] * 2)),
+        task(task_type="apus.wait", unique="k"), ("PUT", "/api/schedules/wait", {"interval": 5, "task": {"task_type": "apus.wait"}}),
+        ("POST", "/api/workflows", {"tasks": [step("a")], "always": {"task_type": "apus.wait"}})],
+    "groups": [
+        ("POST", "/api/workflows", {"tasks": [step("a", group="g"), step("sum", task_type="noop", after_group="g")], "more": True}),
+        get("/api/tasks/#2/why"), get("/api/tasks/#3/why"), ("POST", "/api/workflows/#0/tasks", {"tasks": [step("b", group="g")], "last": True}),
+        get("/api/workflows/#0?until=over"),
+        *(("POST", "/api/workflows", {"tasks": steps}) for steps in (
+            [step("a", after_group="h"), step("b", group="hh")], [step("a", wait_at_most=1)], [step("a", group="g", after_group="g")],
+            [step("a", group="g", compensate={"task_type": "noop"})], [step("a", group="")], [step(f"{n}", group=f"{n}") for n in range(33)],
+            [step("a", group="g", depends_on=["b"]), step("b", after_group="g")], [step("a", task_type="apus.wait", after_group="g")])),
+        ("POST", "/api/workflows", {"tasks": [step(f"{n}") for n in range(1000)], "more": True}),
+        *(task(task_type="apus.workflow", payload=value) for value in (7, {"tasks": [7]}, {"tasks": [step("a")], "more": True}))],
+    "mending": [
+        ("POST", "/api/workflows", {"on_failure": {"task_type": "noop"}, "tasks": [
+            step("pay", compensate={"task_type": "noop"}), step("send", task_type="fail", max_retries=0, depends_on=["pay"])]}),
+        get("/api/workflows/#0?until=over"),
+        *(("POST", "/api/workflows/#0/retry", body) for body in (7, {"task": {}}, {"tasks": {"pay": {"payload": 1}}}, {"tasks": {"send": 7}})),
+        ("POST", "/api/workflows/#0/retry", {"tasks": {"send": {"payload": {"times": 0}}}}), get("/api/workflows/#0?until=over"),
+        get("/api/tasks/#1"), get("/api/tasks/#2"), ("POST", "/api/workflows/#0/retry", None), ("POST", "/api/workflows/#1/retry", None)],
 }
 
 
@@ -194,13 +236,16 @@ class Asker:
             if method == "DELETE" and "/workflows/" in path and status == 200:
                 # A node answers while its steps are being cancelled.
                 return status, {name: answer[name] for name in ("id", "cancel_requested")}
+            if path.endswith("/retry") and "/workflows/" in path and status == 200:
+                # And while they begin anew.
+                return status, {"id": answer["id"]}
             if not until or answer["finished_at"]:
                 return status, answer
 
     def _plain(self, status, answer, body):
         if status == 200 and answer and answer.get("id") and answer["id"] not in self.ids:
             self.ids += [answer["id"], *(task["id"] for task in answer.get("tasks", []))]
-        if status == 200 and "ordering_key" in (body or ()):
+        if status == 200 and isinstance(body, dict) and body.keys() & {"ordering_key", "unique"}:
             # Whether others come first is known to the home of the key alone.
             del answer["status"]
         # A cluster of one that wants two copies.

@@ -82,6 +82,21 @@ insert.submit([Size(1)])  # wrong
 sizes: list[Size] = [task.result() for task in apus.submit_many(resize.call(Path(name)) for name in "abc")]
 for row in apus.resume([1, 2]):
     row.upper()  # wrong
+resize.with_options(unique={"key": lambda photo, width: f"{photo}", "on_repeat": "replace", "at_most": 60}).submit(Path("b.png"))
+resize.with_options(unique={"key": "k", "on_repeat": "add"})  # wrong
+
+
+@apus.task(unique="sizes")
+def area(size: Size, others: list[Size]) -> int:
+    return size.width
+
+
+flow = apus.Workflow("order")
+first = flow.add(resize.call(Path("a.png")))
+last = flow.add(area.call(first.result, [first.result]))
+flow.add(area.call(last.result, []))  # wrong
+whole: int = flow.submit()[last].result()
+part: str = flow.submit()[last].result()  # wrong
 
 
 async def main() -> None:

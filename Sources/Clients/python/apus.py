@@ -126,6 +126,9 @@ A = typing.TypeVar("A")
 #: A request has room for so much, and for what stands around it.
 _RESULT_BYTES = (16 << 20) - 1024
 _CHECKPOINT_BYTES = 4 << 10
+_SIGNAL_BYTES = 200
+_AWAITED = 100
+_LONGEST_WAIT = 31_536_000
 _FILE_BYTES = 12_000_000
 #: For how long a file may be on its way, beyond the time of any request.
 _FILE_PATIENCE = 60
@@ -217,6 +220,12 @@ class Later(BaseException):
             # A moment that is past means: at once.
             self._wait["seconds"] = max(0, _option(seconds))
         _json(self._wait, "apus.Later")
+        # A node would refuse these when the function has ended, and nobody would see the line.
+        if self._wait.get("seconds", 0) > _LONGEST_WAIT or len(signals) + len(tasks) > _AWAITED:
+            raise ValueError(f"an attempt may wait for a year, and for {_AWAITED} signals and tasks")
+        for name in signals:
+            if not isinstance(name, str) or not 1 <= len(name.encode()) <= _SIGNAL_BYTES or re.search(r"[\0-\x1f\x7f]", name):
+                raise ValueError(f"the name of a signal has 1 to {_SIGNAL_BYTES} bytes without control characters, got {name!r:.80}")
         super().__init__(seconds)
 
 

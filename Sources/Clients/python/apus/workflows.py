@@ -73,7 +73,7 @@ class Step(apus._Promise, typing.Generic[R]):
         self._places = {
             name: _GROUP if name == self._joining else [parents.index(each) for each in value] if isinstance(value, list) else parents.index(value)
             for name, value in self._promised.items()}
-        body = {"ref": self.ref} | self._body
+        body: JSON = {"ref": self.ref} | self._body
         if parents:
             body["depends_on"] = [
                 {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents]

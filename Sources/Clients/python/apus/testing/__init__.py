@@ -8,8 +8,8 @@
         assert not apus_cluster.failures
 
 Payloads and results pass through JSON, and handlers run as a worker runs them, one at a time, in the thread of the test. Whoever waits for a
-result has all run that is due. Bad requests are refused as a node refuses them. What only a node can do raises `NotInMemory`: callbacks, the
-state of a cluster, and types of tasks that ask others. For these and for tasks that other programs serve, a test says what they return:
+result has all run that is due. Bad requests are refused as a node refuses them. What only a node can do raises `NotInMemory`: callbacks,
+backups, the state of a cluster, and types of tasks that ask others. For these and for tasks that other programs serve, a test says what they return:
 
     @apus_cluster.task("http")
     def answer(payload):

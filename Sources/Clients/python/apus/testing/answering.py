@@ -5,11 +5,12 @@ from __future__ import annotations
 import collections.abc
 import typing
 
-from .ledger import Ledger
+from .mending import mend
 from .problems import JSON, Problem, hint, quoted
 from .records import Task
 from .schedules import Schedules
 from .submissions import is_id
+from .waiting import WaitingLedger
 from .workflows import Workflows
 
 Answer = tuple[int, typing.Any]
@@ -20,7 +21,7 @@ _WAIT = 60
 class Answering:
     """A route is a method called `METHOD_part_part`, in which `x` stands for a parameter."""
 
-    def __init__(self, ledger: Ledger, stop: collections.abc.Callable[[Task], None]) -> None:
+    def __init__(self, ledger: WaitingLedger, stop: collections.abc.Callable[[Task], None]) -> None:
         self.ledger = ledger
         #: Tells a handler that runs that nobody needs it any more.
         self.stop = stop
@@ -30,6 +31,8 @@ class Answering:
         self.subscriptions: dict[str, JSON] = {}
         #: For whose end the request wants to wait.
         self.awaited: Task | None = None
+        #: Of the request.
+        self.content_type = ""
 
     def defaults(self, kind: str, name: str) -> JSON:
         """What is said of tasks that leave it open: of `types` by the code, of `queues` by their settings."""
@@ -80,8 +83,13 @@ class Answering:
             self.stop(task)
         return is_over
 
-    def retry(self, task: Task) -> None:
+    def retry(self, task: Task, payload: str | None = None, *, with_workflow: bool = False) -> None:
         workflow = self.workflows.all.get(task.workflow or "")
+        is_failed_step = with_workflow and task.role == "step" and not task.is_open and task.status != "completed"
+        if workflow and is_failed_step and not workflow.is_message and (
+                workflow.status == "failed" or workflow.on_task_failure == "pause" and workflow.status in ("running", "paused")):
+            mend(self.ledger, workflow, {task.ref: payload} if payload else {})
+            return self.workflows.advance(workflow)
         if workflow and (task.role == "root" or workflow.root.is_open):
             raise Problem("wrong-state", f"task {task.id} is a workflow, or belongs to one that is not over: submit it again", id=task.id)
-        self.ledger.retry(task)
+        self.ledger.retry(task, payload)

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import collections.abc
+import json
 import typing
 
 import apus
 
-from .problems import JSON
+from .problems import JSON, Problem
+from .records import NESTED
+from .routes import Routes
 
 _LONGEST_SLEEP = 86_400
+_STEPS, _PARENTS = 1000, 100
 #: Adds tasks to a workflow, and returns the ids of all of its steps by their refs.
 Add = collections.abc.Callable[[list[JSON]], JSON]
 
@@ -27,7 +31,7 @@ def _members(payload: typing.Any, *known: str) -> JSON:
     return payload
 
 
-def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None]) -> apus.Registry:
+def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None], routes: Routes) -> apus.Registry:
     """`workflow_of`: what a task is called in its workflow, and how that is extended; None: it has none."""
     made = apus.Registry()
 
@@ -62,8 +66,14 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
     @made.task("gather")
     def gather(_: typing.Any, context: apus.Context) -> JSON:
         return {"parents": [
-            {"id": parent["id"], "status": parent["status"] or "open", "result": result}
-            for parent, result in zip(context.parents, context.results())]}
+            {name: parent[name] for name in ("id", "ref") if name in parent}
+            | {"status": parent["status"] or "open", "result": context._result(parent)}
+            for parent in (context._paged() if context._has_pages else context.parents)]}
+
+    @made.task(NESTED)
+    def nested(_: typing.Any, context: apus.Context) -> JSON:
+        with routes.ledger.lock:
+            return _run_workflow(context, routes)
 
     @made.task("for_each")
     def for_each(payload: typing.Any, context: apus.Context) -> JSON:
@@ -75,8 +85,26 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
     return made
 
 
+def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
+    if not context.awaited:
+        try:
+            # As it came: no codec has read it.
+            _, accepted = routes.POST_workflows({}, json.loads(routes.ledger.tasks[context.id].spec.payload))
+        except Problem as problem:
+            raise apus.Failure(f"{problem}", type="workflow_refused", retryable=problem.status != 422) from None
+        raise apus.Later(task=accepted["id"])
+    inner = context.awaited[-1]
+    if inner["status"] != "completed":
+        cause = f": {inner['error']['message']}" if inner["error"] else ""
+        raise _wrong(f"workflow {inner['id']} is {inner['status']}{cause}", "workflow_failed")
+    steps = routes.workflows.all[inner["id"]].steps
+    needed = {id for step in steps for id in step.spec.depends_on}
+    return {"workflow": inner["id"], "results": {
+        step.ref: json.loads(step.result) for step in steps if step.result and not step.spec.group and step.id not in needed}}
+
+
 def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) -> JSON:
-    members = _members(payload, "task_type", "items", "from", "then")
+    members = _members(payload, "task_type", "items", "from", "then", "group")
     if not isinstance(members.get("task_type"), str):
         raise _wrong("payload.task_type is missing: which tasks are to be added?")
     items = members.get("items")
@@ -89,7 +117,12 @@ def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) ->
     if not isinstance(items, list):
         raise _wrong("what is to be gone through is no array")
     tasks: list[JSON] = [{"ref": f"{ref}-{index}", "task_type": members["task_type"], "payload": item} for index, item in enumerate(items)]
+    group = members.get("group") or (ref if len(tasks) >= _STEPS or members.get("then") and len(tasks) > _PARENTS else None)
+    before = {"after_group": group} if group else {"depends_on": [task["ref"] for task in tasks]}
+    tasks = [task | {"group": group} for task in tasks]
     if members.get("then"):
-        tasks.append({"ref": f"{ref}-then", "task_type": members["then"], "depends_on": [task["ref"] for task in tasks]})
-    ids = add(tasks) if tasks else {}
+        tasks.append({"ref": f"{ref}-then", "task_type": members["then"]} | before)
+    ids: JSON = {}
+    for first in range(0, len(tasks), _STEPS):
+        ids |= add(tasks[first:first + _STEPS])
     return {"added": [ids[task["ref"]] for task in tasks]}

@@ -12,12 +12,12 @@ import apus
 from apus import declare
 
 from . import builtin_types
-from .ledger import Ledger
 from .problems import JSON, NotInMemory
-from .records import Task, dumped
+from .records import WAIT, Task, dumped
 from .routes import Routes
 from .runs import Failure, Runner
 from .transport import URL, Transport
+from .waiting import WaitingLedger
 
 R = typing.TypeVar("R")
 
@@ -36,14 +36,15 @@ class Cluster:
 
     def __init__(self, worker: apus.Registry | None = None, *, now: datetime.datetime | None = None) -> None:
         start = (now or datetime.datetime.now(datetime.timezone.utc)).timestamp()
-        self._ledger = Ledger(int(start * 1000), self._known)
+        self._ledger = WaitingLedger(int(start * 1000), self._known)
         self._routes = Routes(self._ledger, self._stop)
         #: What the test has run in place of what others serve.
         self._substitutes = apus.Registry()
         self._substitutes.taken = frozenset()
         #: Like `apus.task`: has a function run tasks of a type that others serve, or that is not to run as ever.
         self.task = self._substitutes.task
-        self._registries = [self._substitutes, *([worker] if worker else []), apus._default, builtin_types.registry(self._workflow_of)]
+        of_nodes = builtin_types.registry(self._workflow_of, self._routes)
+        self._registries = [self._substitutes, *([worker] if worker else []), apus._default, of_nodes]
         self._declared: set[tuple[str, str]] = set()
         self._known_functions = 0
         #: For tests that submit or ask by themselves.
@@ -126,11 +127,11 @@ class Cluster:
 
     # What the code under test asks
 
-    def _answer(self, method: str, path: str, body: bytes | None) -> tuple[int, str]:
+    def _answer(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
         with self._ledger.lock:
             self._declare()
             self._routes.awaited = None
-            status, text = self._routes.answer(method, path, body)
+            status, text = self._routes.answer(method, path, body, content_type)
             task = self._routes.awaited
         if not task:
             return status, text
@@ -138,7 +139,7 @@ class Cluster:
         self.run()
         with self._ledger.news:
             self._ledger.news.wait_for(lambda: not self._runner.runs_elsewhere(task), _PATIENCE)
-            return (status, text) if task.is_open and method == "POST" else (200, dumped(task.document()))
+            return (status, text) if task.is_open and method == "POST" else (200, dumped(task.document()).encode())
 
     def _declare(self) -> None:
         """What the code says of its types, queues and schedules holds, as after a deploy. Modules may still be imported."""
@@ -153,7 +154,7 @@ class Cluster:
 
     def _known(self) -> collections.abc.Iterable[str]:
         """Types of tasks that can be submitted."""
-        return {*apus._OF_NODES, *(name for registry in self._registries for name in registry.handlers)}
+        return {*apus._OF_NODES, WAIT, *(name for registry in self._registries for name in registry.handlers)}
 
     def _registry_of(self, task: Task) -> apus.Registry:
         name = task.spec.task_type

@@ -5,7 +5,7 @@ from __future__ import annotations
 from .fields import rfc3339
 from .ledger import Ledger
 from .problems import JSON
-from .records import NODE, Task
+from .records import GATE, NODE, WAIT, Task
 
 REASONS = ("free", "delayed", "retrying", "paused", "limit", "breaker", "others", "unserved", "moving")
 _WORDS = {"next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue_paused": "paused", "order": "others", "dependencies": "others"}
@@ -14,6 +14,20 @@ _WORDS = {"next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue
 def waiting(task: Task, ledger: Ledger) -> str | None:
     """The reason under which lists and sums have it."""
     return _WORDS.get(explain(task, ledger)["reason"])
+
+
+def _hold(task: Task, open: list[str]) -> str:
+    """What a blocked task waits for."""
+    if task.is_suspended:
+        names = [f'the signal "{each.signal}"' if each.signal else f"task {each.id}" for each in task.awaited if each.is_open]
+        return f"{len(names)} tasks and signals" if len(names) > 3 else (" or " if task.awaits_any else " and ").join(names)
+    if not open and task.awaits_group:
+        return f'the steps of the group "{task.spec.after_group}"'
+    if not open and task.spec.task_type == WAIT:
+        if task.ref == GATE:
+            return "the last part of its workflow"
+        return f'somebody to send the signal "{task.spec.unique.key}"' if task.spec.unique else "somebody to complete it"
+    return f"the end of {len(open)} of the {len(task.spec.depends_on)} tasks that it depends on"
 
 
 def explain(task: Task, ledger: Ledger) -> JSON:
@@ -31,11 +45,13 @@ def explain(task: Task, ledger: Ledger) -> JSON:
             reason, detail = "retry_rest", f"its last attempt failed ({task.error['type']}): it rests until the next, at run_at"
     elif task.is_behind and task.spec.ordering_key:
         ahead = ledger.lanes[task.spec.ordering_key].index(task.id)
-        what = f"of the schedule {task.spec.schedule}" if task.spec.schedule else "with the same ordering key"
+        what = f"of the schedule {task.spec.schedule}" if task.spec.schedule else f"with the same {'unique' if task.spec.unique else 'ordering'} key"
         reason, detail = "order", f"{ahead} {'task' if ahead == 1 else 'tasks'} {what} must end first"
     elif task.status == "blocked":
         waits_for = [id for id in task.spec.depends_on if id not in task.parents]
-        reason, detail = "dependencies", f"it waits for the end of {len(waits_for)} of the {len(task.spec.depends_on)} tasks that it depends on"
+        if task.is_suspended:
+            waits_for, until = [each.id for each in task.awaited if each.is_open], rfc3339(task.due or 0)
+        reason, detail = "dependencies", f"it waits for {_hold(task, waits_for)}"
     elif ledger.queues.get(task.spec.queue, {}).get("paused"):
         reason, detail = "queue_paused", f'its queue "{task.spec.queue}" is paused: nothing of it starts until somebody resumes it'
     else:

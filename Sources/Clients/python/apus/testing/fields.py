@@ -17,6 +17,7 @@ KEY_BYTES = 255
 NAME_BYTES = 63
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}", re.ASCII)
 NAME_RULE = "must match [a-z0-9][a-z0-9._-]{0,62}"
+SIGNAL_RULE = "must be 1...200 bytes without control characters"
 _RFC3339 = re.compile(r"(\d{4}-\d\d-\d\d)[Tt](\d\d:\d\d):(\d\d)(?:\.(\d+))?([Zz]|[+-]\d\d:\d\d)", re.ASCII)
 _PRIORITIES = {"low": 2, "normal": 5, "high": 8, "critical": 10}
 _KINDS: list[tuple[typing.Any, str]] = [
@@ -25,6 +26,10 @@ _KINDS: list[tuple[typing.Any, str]] = [
 
 def kind(value: typing.Any) -> str:
     return next(name for kinds, name in _KINDS if isinstance(value, kinds))
+
+
+def is_signal(name: str) -> bool:
+    return 1 <= len(name.encode()) <= 200 and not re.search(r"[\0-\x1f\x7f]", name)
 
 
 def shown(value: float) -> str:
@@ -112,6 +117,17 @@ class Reader:
             self.report(place, "must not begin with U+0000: such keys are the schedules' own")
             return None
         return text
+
+    def signal(self, value: JSON, place: str) -> str | None:
+        """The name in `{"signal": NAME}`."""
+        for _, member, inner in list(self.members(value, ["signal"], place)):
+            name = self.string(member, inner, "the name of a signal", or_null=False)
+            if name is None or is_signal(name):
+                return name
+            self.report(inner, f"{SIGNAL_RULE}, got {quoted(name)}")
+        if "signal" not in value:
+            self.report(f"{place}/signal", "is required")
+        return None
 
     def queue(self, value: typing.Any, place: str) -> str | None:
         text = self.string(value, place)

@@ -5,21 +5,24 @@ from __future__ import annotations
 import collections.abc
 import copy
 import dataclasses
+import json
 import typing
 
-from .fields import HORIZON, NAME_BYTES, Reader, kind
+from .fields import DAY, HORIZON, NAME_BYTES, Reader, kind
 from .problems import JSON, NotInMemory, Problem, hint, quoted, written
-from .records import Spec
+from .records import GATE, SIGNAL, WAIT, Spec
 from .submissions import NO_KEY, Defaults, Submission, is_id
 
 _TASKS = 1000
 _DEPENDENCIES = 100
+GROUPS, GROUPED_STEPS = 32, 100_000
+GROUP_RULE = f"a workflow may have {GROUPS} groups, with {GROUPED_STEPS} steps in all"
 _MEMBERS = (
     "name", "tasks", "chain", "gather", "on_task_failure", "on_success", "on_failure", "always", "idempotency_key", "idempotency_window",
-    "callback_url")
+    "callback_url", "more")
 OCCASIONS = ("on_success", "on_failure", "always")
 #: What tasks of workflows have, and others have not, or otherwise.
-_OWN = ("ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy")
+_OWN = ("ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group", "wait_at_most")
 
 
 @dataclasses.dataclass
@@ -32,6 +35,9 @@ class Step:
     policy: str | None = None
     gather: typing.Any = None
     compensation: Spec | None = None
+    group: str | None = None
+    after_group: str | None = None
+    patience: int | None = None
     #: Places of those among the steps that it waits for; ids of others are in `spec.depends_on`.
     parents: list[int] = dataclasses.field(default_factory=list)
 
@@ -40,32 +46,35 @@ class Graph:
     """A workflow, or more tasks for one that exists. Raises `Problem` with all that is wrong with it."""
 
     def __init__(
-        self, body: typing.Any, now: int, defaults: Defaults, known: dict[str, str] | None = None, *, may_be_empty: bool = False,
+        self, body: typing.Any, now: int, defaults: Defaults, known: dict[str, str] | None = None, *, is_message: bool = False,
     ) -> None:
         self.reader = Reader()
         self.now = now
         self.defaults = defaults
         self.known = known
+        self.is_message = is_message
         self.name: str | None = None
         self.key: str | None = None
         self.window: int | None = None
-        self.stops_on_failure = True
+        self.on_task_failure = "stop"
+        #: More parts follow; this one is the last.
+        self.has_more = self.is_last = False
         self.callbacks: dict[str, Spec] = {}
         self.steps: list[Step] = []
         self.meaning = written(body)
         last: Step | None = None
         if isinstance(body, dict):
             given = {name: value for name, value in body.items() if value is not None}
-            for name, value, place in self.reader.members(given, _MEMBERS):
-                if known is not None and name != "tasks":
-                    self.reader.report(place, 'a workflow that exists takes "tasks" and nothing else')
+            for name, value, place in self.reader.members(given, _MEMBERS if known is None else (*_MEMBERS, "last")):
+                if known is not None and name not in ("tasks", "last"):
+                    self.reader.report(place, 'a workflow that exists takes "tasks" and "last", nothing else')
                 elif name == "gather":
                     last = self._step(value, place, "gather") if self.reader.a(dict, value, place, "an object") else None
                 else:
                     self._read(name, value, place)
         else:
             self.reader.report("", f'must be an object with "tasks", got {kind(body)}')
-        if self.steps or not may_be_empty:
+        if self.steps or not is_message:
             self._connect(body if isinstance(body, dict) else {}, last)
         if self.window is not None and self.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
@@ -79,7 +88,11 @@ class Graph:
             if self.name is not None and not 1 <= len(self.name.encode()) <= 512:
                 reader.report(place, "must be 1...512 bytes")
         elif name == "on_task_failure":
-            self.stops_on_failure = reader.word(value, place, ["stop", "continue"]) != "continue"
+            self.on_task_failure = reader.word(value, place, ["stop", "continue", "pause"]) or "stop"
+        elif name == "more":
+            self.has_more = bool(reader.boolean(value, place))
+        elif name == "last":
+            self.is_last = bool(reader.boolean(value, place))
         elif name == "idempotency_key":
             self.key = reader.key(value, place)
         elif name == "idempotency_window":
@@ -94,7 +107,7 @@ class Graph:
 
     def _read_steps(self, values: list[typing.Any], place: str, *, is_chain: bool) -> None:
         if len(values) > _TASKS:
-            self.reader.report(place, f"must have at most {_TASKS} tasks")
+            self.reader.report(place, f'must have at most {_TASKS} tasks: put more into a "group", and send them in parts')
         for position, value in enumerate(values[:_TASKS]):
             entry = f"{place}/{position}"
             if not isinstance(value, dict):
@@ -123,6 +136,10 @@ class Graph:
                     step.needs = self._refs(member, inner)
                 case "on_dependency_failure":
                     step.policy = reader.word(member, inner, ["fail", "run", "cancel"])
+                case "group" | "after_group":
+                    setattr(step, name, reader.text(member, inner, NAME_BYTES))
+                case "wait_at_most":
+                    step.patience = reader.seconds(member, inner, HORIZON)
                 case "compensate":
                     step.compensation = self._errand(member, inner) if reader.a(dict, member, inner, "an object") else None
                 case "gather" | "policy":
@@ -142,7 +159,10 @@ class Graph:
         if len(value) > _DEPENDENCIES:
             self.reader.report(place, f"must name at most {_DEPENDENCIES} tasks")
         for position, entry in enumerate(value[:_DEPENDENCIES]):
-            ref = self.reader.string(entry, f"{place}/{position}", "the ref of a task") or ""
+            if isinstance(entry, dict):
+                ref = SIGNAL + (self.reader.signal(entry, f"{place}/{position}") or "")
+            else:
+                ref = self.reader.string(entry, f"{place}/{position}", "the ref of a task") or ""
             if ref in refs:
                 self.reader.report(f"{place}/{position}", "given twice")
             refs.append(ref)
@@ -156,7 +176,8 @@ class Graph:
             return None
         if submission.spec.key or submission.spec.ordering_key:
             self.reader.report(
-                place, "may have no idempotency_key and no ordering_key: a workflow is accepted as a whole, and its graph is its order")
+                place, "may have no idempotency_key and no ordering_key: a workflow is accepted as a whole, and its graph is its order"
+                + (". Nor can it be unique" if submission.spec.unique else ""))
             return None
         return submission.spec
 
@@ -164,6 +185,9 @@ class Graph:
         """A task that is enqueued later."""
         spec = self._spec(body, place)
         if not spec:
+            return None
+        if spec.task_type == WAIT:
+            self.reader.report(f"{place}/task_type", "must be one that a handler runs: nobody would know whom to complete")
             return None
         plain = Spec(spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, meaning=spec.meaning)
         if spec == plain:
@@ -176,10 +200,15 @@ class Graph:
         has_chain = body.get("chain") is not None
         if has_chain and body.get("tasks") is not None:
             reader.report("/chain", '"tasks" is given too: give one of them')
-        if not self.steps and not reader.errors:
+        if not self.steps and not reader.errors and not self.is_last:
             reader.report("/chain" if has_chain else "/tasks", "must have at least one task")
         if last:
             self._gather(last)
+        if self.has_more:
+            self.steps.append(Step(GATE, Spec(WAIT, expiry=DAY * 1000), "/more"))
+            if len(self.steps) > _TASKS:
+                reader.report("/more", f"is one task too many: the first part may have {_TASKS - 1}")
+        self._check_groups()
         if self.known is not None:
             self.steps = [step for step in self.steps if step.ref not in self.known]
         places: dict[str, int] = {}
@@ -197,18 +226,46 @@ class Graph:
 
     def _gather(self, last: Step) -> None:
         needed = {ref for step in self.steps for ref in step.needs}
-        leaves = [step.ref for step in self.steps if step.ref not in needed]
-        if len(leaves) > _DEPENDENCIES:
-            self.reader.report("/gather", f"gathers {len(leaves)} tasks, may gather {_DEPENDENCIES}")
-        last.needs = last.needs or leaves
-        last.gather = last.gather or "all"
+        leaves = [] if last.needs or last.after_group else [step for step in self.steps if step.ref not in needed]
+        if len(leaves) <= _DEPENDENCIES:
+            last.needs = last.needs or [step.ref for step in leaves]
+            last.gather = last.gather or ("all" if last.needs else None)
+        elif last.gather not in (None, "all") or any(step.compensation or step.group or step.after_group for step in leaves):
+            self.reader.report(
+                "/gather", f'gathers {len(leaves)} tasks, may gather {_DEPENDENCIES}: more only if it needs all of them, and none has '
+                '"compensate" or a group')
+        else:
+            for step in leaves:
+                step.group = last.ref
+            last.after_group, last.gather = last.ref, None
         self.steps.append(last)
         if len(self.steps) > _TASKS:
             self.reader.report("/gather", f"is one task too many: a workflow may have {_TASKS}, this one included")
 
+    def _check_groups(self) -> None:
+        report, groups = self.reader.report, {step.group for step in self.steps if step.group}
+        if len(groups) > GROUPS:
+            report("/tasks", GROUP_RULE)
+        for step in self.steps:
+            if step.group and step.compensation:
+                report(f"{step.place}/compensate", "a step of a group cannot have it: let the one that joins them undo all")
+            if not step.after_group:
+                if step.patience is not None:
+                    report(f"{step.place}/wait_at_most", '"after_group" names no group')
+                continue
+            if step.group:
+                report(f"{step.place}/group", "a step that waits for a group cannot be in one")
+            if step.spec.task_type == WAIT:
+                report(f"{step.place}/after_group", "a task that a client completes cannot have it: put a step between")
+            if step.after_group not in groups and self.known is None and not self.has_more and not step.needs:
+                report(f"{step.place}/after_group", f"no task is in the group {quoted(step.after_group)}" + hint(step.after_group, sorted(groups)))
+
     def _find_parents(self, step: Step, places: dict[str, int]) -> None:
         step.spec = copy.copy(step.spec)
         step.spec.depends_on = []
+        step.spec.group, step.spec.after_group, step.spec.patience = step.group, step.after_group, step.patience
+        step.spec.is_paged = bool(step.after_group)
+        step.spec.on_group_failure = step.policy or ("cancel" if step.patience is None else "run")
         for position, ref in enumerate(step.needs):
             place = f"{step.place}/depends_on/{position}"
             elsewhere = (self.known or {}).get(ref) or (ref.lower() if is_id(ref) else None)
@@ -218,8 +275,9 @@ class Graph:
                 self.reader.report(place, "given twice")
             elif elsewhere:
                 step.spec.depends_on.append(elsewhere)
-            elif ref:
+            elif ref and not ref.startswith(SIGNAL):
                 self.reader.report(place, f"no task of this workflow is called {quoted(ref)}" + hint(ref, sorted(places)))
+        step.spec.depends_on += [ref for ref in step.needs if ref.startswith(SIGNAL)]
         if step.needs:
             # Unless its client wants otherwise a step is not run after a failure, which is no failure of its own.
             step.spec.on_dependency_failure = step.policy or "cancel"
@@ -229,12 +287,14 @@ class Graph:
                     self.reader.report(f"{step.place}/gather", f"wants {count} of the {len(step.needs)} tasks that it depends on")
                 step.spec.needed = count
                 step.spec.on_dependency_failure = step.policy or "fail"
-        elif step.gather or step.policy:
+        elif step.gather or step.policy and not step.after_group:
             self.reader.report(f"{step.place}/{'gather' if step.gather else 'on_dependency_failure'}", '"depends_on" names no task')
 
     def _cycle(self) -> list[int] | None:
         """Places of a cycle, its first one last as well."""
-        waiting = {place: set(step.parents) for place, step in enumerate(self.steps)}
+        before = [step.parents + [place for place, other in enumerate(self.steps) if other.group == step.after_group] if step.after_group
+                  else step.parents for step in self.steps]
+        waiting = {place: set(parents) for place, parents in enumerate(before)}
         while ready := [place for place, parents in waiting.items() if not parents & waiting.keys()]:
             for place in ready:
                 del waiting[place]
@@ -244,8 +304,18 @@ class Graph:
         place = min(waiting)
         while place not in path:
             path.append(place)
-            place = next(parent for parent in self.steps[place].parents if parent in waiting)
+            place = next(parent for parent in before[place] if parent in waiting)
         return [*path[path.index(place):], place][::-1]
+
+
+def nested_errors(payload: str, now: int, defaults: Defaults) -> list[JSON]:
+    """What is wrong with the payload of a task that starts a workflow."""
+    try:
+        graph = Graph(json.loads(payload), now, defaults)
+    except Problem as problem:
+        return typing.cast(list[JSON], problem.document["errors"])
+    detail = 'may have neither "idempotency_key" nor "more": its task submits it, once and whole'
+    return [{"pointer": "", "detail": detail}] if graph.key or graph.has_more else []
 
 
 def cost(specs: collections.abc.Iterable[Spec]) -> int:

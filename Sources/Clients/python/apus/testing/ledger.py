@@ -10,7 +10,7 @@ import threading
 import typing
 
 from .problems import JSON, Problem, quoted, unknown_types
-from .records import Spec, Task
+from .records import SIGNAL, WAIT, Spec, Task
 from .submissions import must_be_later
 
 #: 30 s of waiting make up for one priority.
@@ -82,11 +82,14 @@ class Ledger:
         for spec in specs:
             if not self.knows(spec.task_type):
                 raise unknown_types([spec.task_type], self.known(), "/task_type")
-            missing = [position for position, id in enumerate(spec.depends_on) if not self.find(id)]
+            missing = [position for position, id in enumerate(spec.depends_on) if not self.exists(id)]
             if missing:
                 raise Problem("invalid-input", "it depends on tasks that do not exist; nothing was accepted", [
                     {"pointer": f"/depends_on/{position}", "detail": "there is no such task, or it ended and its result_ttl is over"}
                     for position in missing])
+
+    def exists(self, parent: str) -> bool:
+        return parent.startswith(SIGNAL) or bool(self.find(parent))
 
     def submit(self, spec: Spec) -> tuple[Task, bool]:
         """The task, and whether it was there before."""
@@ -101,11 +104,20 @@ class Ledger:
             return self.tasks[id], True
         if spec.expiry == 0:
             raise Problem.at("/expires_at", must_be_later(self.now))
-        self.make_room(spec)
-        task = self.accept(spec)
+        if not (task := self.take_in(spec)):
+            self.make_room(spec)
+            task = self.accept(spec)
         if spec.key:
             self.keys[name] = spec.meaning, task.id, self.now + spec.delay + spec.window
         return task, False
+
+    def take_in(self, spec: Spec) -> Task | None:
+        """The task that has taken a request in, if one has."""
+        raise NotImplementedError
+
+    def wake(self, task: Task) -> None:
+        """A blocked task goes on without what it waits for."""
+        raise NotImplementedError
 
     def bound(self, name: tuple[str, str | None]) -> tuple[str, str, int] | None:
         found = self.keys.get(name) if name[0] else None
@@ -120,11 +132,15 @@ class Ledger:
     def accept(self, spec: Spec, **more: typing.Any) -> Task:
         id = more.pop("id", None) or self.new_id()
         task = Task(id, spec, self.now, next(self._numbers), due=self.now + spec.delay if spec.delay else None,
-                    expires=None if spec.expiry is None else self.now + spec.expiry, **more)
+                    expires=None if spec.expiry is None else self.now + spec.expiry, begun_at=self.now, **more)
+        if spec.task_type == WAIT and spec.depends_on:
+            # Its time begins at its turn.
+            task.expires = None
         self.tasks[id] = task
         task.note("accepted", self.now)
         self._enqueue(task)
-        task.status = "blocked" if spec.depends_on or task.role == "root" else "scheduled" if task.due else "pending"
+        is_held = spec.depends_on or spec.after_group or spec.task_type == WAIT or task.role == "root"
+        task.status = "blocked" if is_held else "scheduled" if task.due else "pending"
         if spec.ordering_key:
             self.lanes[spec.ordering_key].append(id)
             if self.lanes[spec.ordering_key][0] != id:
@@ -163,7 +179,7 @@ class Ledger:
         """Has an open task found when it is ready, due or late."""
         if task.status == "pending":
             heapq.heappush(self._ready, (*self._ranks[task.id].among(task.spec.priority), task.id))
-        for time in (task.due if task.status == "scheduled" else None, task.expires):
+        for time in (task.due if task.status == "scheduled" else None, task.expires, task.patience_end):
             if time is not None:
                 heapq.heappush(self._alarms, (time, task.id))
 
@@ -208,10 +224,16 @@ class Ledger:
             elif task.status == "scheduled" and task.due is not None and task.due <= self.now:
                 task.status, task.due = "pending", None
                 self.follow(task)
+            elif task.patience_end is not None and task.patience_end <= self.now:
+                self.wake(task)
 
     def _release(self, task: Task) -> None:
         if task.is_behind or self._verdict(task) == "waits":
             return
+        if task.spec.task_type == WAIT and task.expires is None and task.spec.expiry is not None:
+            task.expires = self.now + task.spec.expiry
+        if task.spec.task_type == WAIT or task.awaits_group:
+            return self.follow(task)
         task.status = "scheduled" if task.due is not None and task.due > self.now else "pending"
         if task.status == "pending":
             task.due = None
@@ -233,7 +255,7 @@ class Ledger:
         task.parents[parent.id] = parent.outcome
         match self._verdict(task):
             case "runs":
-                if not task.is_behind:
+                if not task.is_behind and task.spec.task_type != WAIT and not task.awaits_group:
                     task.note("released", self.now)
                 self._release(task)
             case "fail" | "cancel" as verdict:
@@ -347,13 +369,20 @@ class Ledger:
         task.note("changed", self.now, priority=task.spec.priority)
         self.follow(task)
 
-    def retry(self, task: Task) -> None:
+    def retry(self, task: Task, payload: str | None = None) -> None:
         """A new run of one that has ended without success."""
         if task.is_open:
             raise Problem("wrong-state", f"task {task.id} is {task.status}: it has not ended. PATCH its run_at to start it earlier", id=task.id)
         if task.status == "completed":
             raise Problem("already-finished", f"task {task.id} has completed: to have it run again, submit it again", id=task.id)
+        task.spec.payload = payload or task.spec.payload
+        self.renew(task)
+        self.go_on(task)
+
+    def renew(self, task: Task) -> None:
+        """Begins its next run, in which it is blocked until `go_on`."""
         task.run += 1
+        task.begun_at, task.awaited, task.has_met_group, task.result = self.now, [], False, None
         task.attempt = task.failures = 0
         task.expires = task.spec.expiry = task.error = task.started_at = task.finished_at = None
         task.is_cancel_requested = False
@@ -361,6 +390,8 @@ class Ledger:
         task.note("retried", self.now)
         self._enqueue(task)
         task.status = "blocked"
+
+    def go_on(self, task: Task) -> None:
         if task.spec.ordering_key:
             self.lanes[task.spec.ordering_key].append(task.id)
             task.is_behind = self.lanes[task.spec.ordering_key][0] != task.id

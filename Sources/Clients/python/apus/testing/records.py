@@ -13,8 +13,16 @@ from .problems import JSON, written
 NODE = "memory"
 ENDS = ("completed", "failed", "cancelled", "expired")
 STATUSES = ("scheduled", "blocked", "pending", "processing", *ENDS)
+PAYLOAD_BYTES = 1 << 20
+#: The cluster's own types that clients may submit.
+WAIT, NESTED = "apus.wait", "apus.workflow"
+#: Among dependencies the name of a signal follows it, until a task stands for that.
+SIGNAL = "\0"
+#: The step that keeps a workflow open for more parts.
+GATE = "(more)"
 #: A result that is handed to those who wait for it; they ask for a larger one.
 _HANDED_BYTES = 64 << 10
+UNKNOWN_END: JSON = {"status": None, "result_bytes": 0, "error": None}
 _PLACE = re.compile(r"  at (.+:\d+ in [^,\n]+)(?:, (.+))?(?:\n|$)")
 
 
@@ -27,6 +35,33 @@ def explained(error: JSON | None) -> JSON | None:
     place, version = found.groups() if found else (None, None)
     trace = rest[found.end() if found else 0:].lstrip("\n")
     return error | {"cause": cause, "place": place, "version": version, "trace": trace or None, "group": None}
+
+
+@dataclasses.dataclass
+class Unique:
+    """How a task takes in later requests with the same key. Times are in milliseconds."""
+
+    key: str = ""
+    on_repeat: str = "keep"
+    until: str | int = "start"
+    at_most: int | None = None
+    size: int = 1_000_000
+    #: When its tumbling window ends; 0: it has none.
+    window: int = 0
+
+
+@dataclasses.dataclass
+class Awaited:
+    """A task or a signal that an attempt has waited for."""
+
+    id: str
+    signal: str | None = None
+    outcome: JSON | None = None
+    is_open: bool = True
+
+    @property
+    def document(self) -> JSON:
+        return (self.outcome or {"id": self.id} | UNKNOWN_END) | ({"signal": self.signal} if self.signal else {})
 
 
 @dataclasses.dataclass
@@ -59,6 +94,14 @@ class Spec:
     needed: int | None = None
     schedule: str | None = None
     scheduled_for: int | None = None
+    unique: Unique | None = None
+    group: str | None = None
+    after_group: str | None = None
+    #: What it does when a step of that group does not complete, and after how long it begins in any case.
+    on_group_failure: str = "cancel"
+    patience: int | None = None
+    #: Its parents are asked for in pages.
+    is_paged: bool = False
 
 
 @dataclasses.dataclass
@@ -69,6 +112,8 @@ class Task:
     #: Rises with each task that is accepted, or runs anew.
     place: int
     status: str = "pending"
+    #: Of its run.
+    begun_at: int = 0
     due: int | None = None
     expires: int | None = None
     run: int = 1
@@ -97,6 +142,31 @@ class Task:
     undoes: str | None = None
     #: What undoes this step.
     compensation: Spec | None = None
+    #: Whose payloads it has taken, its own included.
+    requests: int = 1
+    awaited: list[Awaited] = dataclasses.field(default_factory=list)
+    awaits_any: bool = False
+    has_met_group: bool = False
+
+    @property
+    def worker(self) -> str | None:
+        """Who has run it, or has taken the value of a client."""
+        return NODE if self.attempt or self.result else None
+
+    @property
+    def is_suspended(self) -> bool:
+        return self.status == "blocked" and any(each.is_open for each in self.awaited)
+
+    @property
+    def awaits_group(self) -> bool:
+        return self.status == "blocked" and self.spec.after_group is not None and not self.has_met_group
+
+    @property
+    def patience_end(self) -> int | None:
+        """When a blocked task goes on without what it waits for."""
+        if self.awaits_group and self.spec.patience is not None:
+            return self.begun_at + self.spec.patience
+        return self.due if self.is_suspended else None
 
     @property
     def is_open(self) -> bool:
@@ -119,8 +189,7 @@ class Task:
         return outcome | {"error": explained(self.error) if self.status == "failed" else None}
 
     def _parents(self) -> list[JSON]:
-        unknown: JSON = {"status": None, "result_bytes": 0, "error": None}
-        return [self.parents.get(id, {"id": id} | unknown) for id in self.spec.depends_on]
+        return [self.parents.get(id, {"id": id} | UNKNOWN_END) for id in self.spec.depends_on]
 
     @property
     def leased(self) -> JSON:
@@ -131,11 +200,13 @@ class Task:
             "run": self.run, "attempt": self.attempt, "token": f"{self.run}.1.{self.attempt}", "timeout": spec.timeout / 1000,
             "metadata": spec.metadata, "created_at": rfc3339(self.created_at), "submitted_by": spec.submitted_by,
             "parents": self._parents(), "checkpoint": Raw(self.checkpoint) if self.checkpoint else None,
+            "awaited": [each.document for each in self.awaited], "paged_parents": spec.is_paged,
         }
 
     def document(self, *, is_summary: bool = False) -> JSON:
         """As `GET /api/tasks/ID` tells it, and lists of tasks without what may be large."""
         spec = self.spec
+        is_early = spec.task_type == WAIT and len(self.parents) < len(spec.depends_on)
 
         def time(milliseconds: int | None) -> str | None:
             return None if milliseconds is None else rfc3339(milliseconds)
@@ -144,16 +215,20 @@ class Task:
             "id": self.id, "status": self.status, "task_type": spec.task_type, "queue": spec.queue, "priority": spec.priority, "node": NODE,
             "attempt": self.attempt, "run": self.run, "interruptions": 0, "created_at": time(self.created_at), "run_at": time(self.due),
             "started_at": time(self.started_at), "finished_at": time(self.finished_at),
-            "expires_at": None if spec.expiry is None else time(self.created_at + spec.expiry),
-            "worker": NODE if self.attempt else None, "stolen_by": None, "max_retries": spec.max_retries, "retry": spec.retry.document,
+            "expires_at": None if spec.expiry is None or is_early else time(self.created_at + spec.expiry),
+            "worker": self.worker, "stolen_by": None, "max_retries": spec.max_retries, "retry": spec.retry.document,
             "timeout": spec.timeout / 1000, "delivery": spec.delivery, "result_ttl": spec.result_ttl / 1000, "metadata": spec.metadata,
-            "idempotency_key": spec.key, "ordering_key": None if spec.schedule else spec.ordering_key, "fairness_key": spec.fairness_key,
+            "idempotency_key": spec.key, "ordering_key": None if spec.schedule or spec.unique else spec.ordering_key,
+            "fairness_key": spec.fairness_key,
             "submitted_by": spec.submitted_by, "schedule": spec.schedule, "scheduled_for": time(spec.scheduled_for),
             "cancel_requested": self.is_cancel_requested, "duplicates_discarded": 0,
             "progress": self.progress if self.status == "processing" else None, "error": explained(self.error),
             "depends_on": spec.depends_on, "workflow": self.workflow,
             "on_dependency_failure": spec.on_dependency_failure if spec.depends_on else None, "parents": self._parents(), "callback": None,
         }
+        unique = spec.unique and {"key": spec.unique.key, "on_repeat": spec.unique.on_repeat, "requests": self.requests}
+        some = {"unique": unique, "awaited": [each.document for each in self.awaited], "group": spec.group, "after_group": spec.after_group}
+        document |= {name: value for name, value in some.items() if value}
         if is_summary:
             document["parents"] = [{name: value for name, value in parent.items() if name != "result"} for parent in document["parents"]]
             return document

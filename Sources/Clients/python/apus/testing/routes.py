@@ -13,20 +13,22 @@ from .search_routes import SearchRoutes
 from .setting_routes import SettingRoutes
 from .task_routes import TaskRoutes
 from .topic_routes import TopicRoutes
+from .waiting_routes import WaitingRoutes
 
 
-class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes):
-    def answer(self, method: str, target: str, body: bytes | None) -> tuple[int, str]:
+class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes, WaitingRoutes):
+    def answer(self, method: str, target: str, body: bytes | None, content_type: str = "") -> tuple[int, bytes]:
         """Status and body."""
         path, _, text = target.partition("?")
         parts = [urllib.parse.unquote(part) for part in path.strip("/").split("/")]
         try:
             query = dict(urllib.parse.parse_qsl(text, keep_blank_values=True))
             route, parameters = self._find(method, parts[parts[0] == "api":], path)
-            status, document = route(*parameters, query, json.loads(body) if body else None)
+            self.content_type = content_type or "application/json"
+            status, document = route(*parameters, query, (body or b"") if route == self.POST_files else json.loads(body) if body else None)
         except Problem as problem:
             status, document = problem.status, problem.document
-        return status, "" if document is None else dumped(document)
+        return status, document if isinstance(document, bytes) else b"" if document is None else dumped(document).encode()
 
     def _find(self, method: str, parts: list[str], path: str) -> tuple[collections.abc.Callable[..., Answer], list[str]]:
         names = [part.replace("-", "_") if part != "x" else "" for part in parts]

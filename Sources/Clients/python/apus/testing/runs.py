@@ -9,7 +9,6 @@ import dataclasses
 import inspect
 import json
 import threading
-import time
 import typing
 
 import apus
@@ -110,9 +109,8 @@ class Runner:
 
     def _context(self, leased: JSON, task: Task | None) -> apus.Context:
         rest = _Rest(leased["timeout"])
-        return apus.Context(
-            **{name: leased[name] for name in ("id", "task_type", "queue", "attempt", "token", "metadata", "parents", "checkpoint")},
-            deadline=time.monotonic() + leased["timeout"], _lease=typing.cast(typing.Any, _Lease(task, self.ledger) if task else None),
+        return apus.Context._of(
+            leased, _lease=typing.cast(typing.Any, _Lease(task, self.ledger) if task else None),
             _client=self.client, _stop=rest, _reason=rest.reasons)
 
     @staticmethod
@@ -125,7 +123,7 @@ class Runner:
             return typing.cast(list[typing.Any], result) if definition.chunk else [_Returned(result)]
         except NotInMemory:
             raise
-        except (Exception, SystemExit, asyncio.CancelledError) as error:  # noqa: BLE001  Whatever a function does, its task has an end.
+        except (Exception, SystemExit, asyncio.CancelledError, apus.Later) as error:  # noqa: BLE001  Whatever a function does, its task has an end.
             # All else is not meant for it, such as Ctrl-C, and `pytest.fail` in a function that a test has put there.
             return [error] * len(leased["payload"]) if definition.chunk else [error]
 

@@ -8,6 +8,7 @@ from .answering import Answer, Answering, Query
 from .explanations import REASONS, waiting
 from .fields import DAY, NAME, NAME_RULE, RETRIES, Reader, RetryPolicy, kind
 from .graphs import Graph
+from .mending import mend, new_payloads
 from .problems import JSON, NotInMemory, Problem, quoted
 from .records import NODE, STATUSES
 from .schedules import Schedule
@@ -166,7 +167,18 @@ class SettingRoutes(Answering):
 
     def extend(self, workflow: Workflow, body: typing.Any) -> JSON:
         self.workflows.extend(workflow, Graph(body, self.ledger.now, self.defaults, known=workflow.refs))
-        return {"id": workflow.root.id, "tasks": [{"ref": ref, "id": id} for ref, id in sorted(workflow.refs.items())]}
+        named = {ref for task in body.get("tasks") or [] for ref in (task["ref"], *(task.get("depends_on") or [])) if isinstance(ref, str)}
+        named |= {task["ref"] for task in workflow.document()["tasks"]}
+        steps = sorted((step.ref, step.id) for step in workflow.steps if step.ref in named)
+        return {"id": workflow.root.id, "tasks": [{"ref": ref, "id": id} for ref, id in steps]}
+
+    def POST_workflows_x_retry(self, id: str, query: Query, body: typing.Any) -> Answer:
+        self.check(query)
+        payloads = new_payloads(body)
+        workflow = self._workflow(id)
+        mend(self.ledger, workflow, payloads)
+        self.workflows.advance(workflow)
+        return 202, workflow.document()
 
     def DELETE_workflows_x(self, id: str, query: Query, _: typing.Any) -> Answer:
         workflow = self._workflow(id)

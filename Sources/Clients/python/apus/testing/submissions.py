@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import collections.abc
+import dataclasses
+import json
 import re
 import typing
 import uuid
 
 from .fields import DAY, HORIZON, KEY_BYTES, NAME_BYTES, RETRIES, Reader, kind, rfc3339
 from .problems import JSON, NotInMemory, hint, pointer, quoted, written
-from .records import Spec
+from .records import NESTED, PAYLOAD_BYTES, SIGNAL, WAIT, Spec
+from .uniqueness import UniqueFields
 
 _ALIASES = {"name": "task_type", "type": "task_type", "data": "payload"}
 _FIELDS = (
     "task_type", "name", "type", "payload", "data", "priority", "queue", "max_retries", "retry", "timeout", "delay", "run_at", "expires_in",
     "expires_at", "delivery", "result_ttl", "metadata", "idempotency_window", "idempotency_key", "ordering_key", "fairness_key",
-    "depends_on", "on_dependency_failure", "callback_url", "submitted_by")
+    "depends_on", "on_dependency_failure", "callback_url", "submitted_by", "unique")
 #: What the task of a schedule cannot have: each firing is a task of its own.
-_OF_ONE_TASK = ("delay", "run_at", "expires_at", "idempotency_window", "idempotency_key", "ordering_key", "depends_on", "on_dependency_failure")
-_PAYLOAD_BYTES = 1 << 20
+_OF_ONE_TASK = (
+    "delay", "run_at", "expires_at", "idempotency_window", "idempotency_key", "ordering_key", "depends_on", "on_dependency_failure", "unique")
 _DEPENDENCIES = 100
 _METADATA = (16, 64, 512)
 _CONTROLS = re.compile(r"[\0-\x1f\x7f]")
@@ -52,6 +55,7 @@ class Submission:
         #: Times in milliseconds since 1970.
         self.times: dict[str, int] = {}
         self.window: int | None = None
+        self.unique: UniqueFields | None = None
         if not isinstance(body, dict):
             self.reader.report("", f'must be an object with a "task_type", got {kind(body)}')
             return
@@ -59,14 +63,19 @@ class Submission:
             self._read(name, value, is_scheduled)
         self._take(defaults("types", self.spec.task_type))
         self._take(defaults("queues", self.spec.queue))
+        named = {name for name, value in body.items() if value is not None}
         self._check_together()
+        if self.unique:
+            self.unique.settle(self.spec, named, now)
+        self._check_own_type(named, defaults, is_scheduled)
         if self.window is not None and self.spec.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
         self.spec.meaning = self._meaning(body)
 
-    @staticmethod
-    def _meaning(body: JSON) -> str:
-        """What makes two requests the same, whatever the order of their fields."""
+    def _meaning(self, body: JSON) -> str:
+        """What makes two requests the same, whatever the order of their members, and whether they name defaults."""
+        if not self.times and not self.spec.unique:
+            return repr(dataclasses.replace(self.spec, payload=json.dumps(json.loads(self.spec.payload), sort_keys=True)))
         values = {_ALIASES.get(name, name): value for name, value in body.items() if value is not None and name != "idempotency_key"}
         return written(sorted(values.items()))
 
@@ -118,9 +127,9 @@ class Submission:
 
     def _read_payload(self, value: typing.Any, place: str) -> str | None:
         text = written(value)
-        if len(text) <= _PAYLOAD_BYTES:
+        if len(text) <= PAYLOAD_BYTES:
             return text
-        self.reader.report(place, f"must be at most {_PAYLOAD_BYTES} bytes, got {len(text)}")
+        self.reader.report(place, f"must be at most {PAYLOAD_BYTES} bytes, got {len(text)}")
         return None
 
     def _read_task_type(self, value: typing.Any, place: str) -> str | None:
@@ -130,7 +139,9 @@ class Submission:
         if not 1 <= len(name.encode()) <= NAME_BYTES or _CONTROLS.search(name):
             self.reader.report(place, f"must be 1...{NAME_BYTES} bytes without control characters, got {quoted(name)}")
             return None
-        if name.startswith("apus."):
+        if name.startswith("apus.") and name not in (WAIT, NESTED):
+            if name == "apus.backup":
+                raise NotInMemory("backups")
             self.reader.report(place, f'types that begin with "apus." are the cluster\'s own, got {quoted(name)}')
             return None
         return name
@@ -156,6 +167,11 @@ class Submission:
         ids: list[str] = []
         for position, entry in enumerate(value[:_DEPENDENCIES]):
             inner = f"{place}/{position}"
+            if isinstance(entry, dict):
+                if (name := self.reader.signal(entry, inner)) and SIGNAL + name in ids:
+                    self.reader.report(inner, "given twice")
+                ids += [SIGNAL + name] if name else []
+                continue
             text = self.reader.string(entry, inner, "the id of a task", or_null=False)
             if text is not None and not is_id(text):
                 self.reader.report(inner, f"must be the id of a task (a UUID), got {quoted(text)}")
@@ -166,6 +182,28 @@ class Submission:
         if len(value) > _DEPENDENCIES:
             self.reader.report(place, f"must name at most {_DEPENDENCIES} tasks")
         return ids
+
+    def _read_unique(self, value: typing.Any, place: str) -> None:
+        self.unique = UniqueFields.read(value, place, self.reader)
+
+    def _check_own_type(self, named: set[str], defaults: Defaults, is_scheduled: bool) -> None:
+        spec, reader = self.spec, self.reader
+        if spec.task_type == WAIT:
+            if is_scheduled:
+                reader.report("/task_type", "a schedule cannot have it: nobody would complete its tasks")
+            for field in ("delay", "run_at", "ordering_key", "unique"):
+                if field in named:
+                    reader.report(f"/{field}", "a task that a client completes cannot have it")
+            if "expires_at" in named and spec.depends_on:
+                reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
+        elif spec.task_type == NESTED:
+            # Graphs are made of submissions.
+            from .graphs import nested_errors
+
+            if spec.delivery == "at_most_once":
+                reader.report("/delivery", "a task that waits for a workflow starts twice")
+            for error in nested_errors(spec.payload, self.now, defaults):
+                reader.report("/payload" + error["pointer"], error["detail"])
 
     def _read_idempotency_window(self, value: typing.Any, place: str) -> None:
         self.window = self.reader.seconds(value, place, HORIZON, allows_zero=False)

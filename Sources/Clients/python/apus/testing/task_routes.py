@@ -7,11 +7,13 @@ import typing
 from .answering import Answer, Answering, Query
 from .explanations import explain
 from .fields import HORIZON, Reader, kind, rfc3339
+from .mending import new_payload
 from .problems import JSON, NotInMemory, Problem
 from .records import NODE, Task
 from .submissions import Submission
 
 _BATCH = 10_000
+_PAGE = 1000
 
 
 class TaskRoutes(Answering):
@@ -22,6 +24,8 @@ class TaskRoutes(Answering):
             raise Problem.of(submission.reader.errors, "task", "nothing was accepted")
         task, is_repeated = self.ledger.submit(submission.spec)
         accepted = self._accepted(task)
+        if submission.spec.unique and not is_repeated:
+            accepted["taken_in"] = task.spec is not submission.spec
         if not is_repeated:
             self.ledger.settle(task)
         self.await_end(query, task)
@@ -92,11 +96,26 @@ class TaskRoutes(Answering):
         self.ledger.change(task, given.get("priority"), given.get("run_at"))
         return 200, task.document()
 
-    def POST_tasks_x_retry(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def POST_tasks_x_retry(self, id: str, query: Query, body: typing.Any) -> Answer:
         task = self.task(id)
         self.check(query)
-        self.retry(task)
+        reader = Reader()
+        payload = new_payload(body, reader) if isinstance(body, dict) else None
+        if reader.errors:
+            raise Problem.of(reader.errors, "retry")
+        self.retry(task, payload, with_workflow=True)
         return 200, task.document()
+
+    def GET_tasks_x_parents(self, id: str, query: Query, _: typing.Any) -> Answer:
+        task = self.task(id)
+        self.check(query, "cursor")
+        if not task.spec.is_paged:
+            return 200, {"parents": task.document()["parents"], "next_cursor": None}
+        workflow = self.workflows.all[task.workflow or ""]
+        if not workflow.root.is_open:
+            raise Problem("result-expired", f"task {task.id}, or its workflow, has ended: its parents are not kept", id=task.id)
+        parents = [parent for parent in workflow.parents(task) if parent["id"] > query.get("cursor", "")]
+        return 200, {"parents": parents[:_PAGE], "next_cursor": parents[_PAGE - 1]["id"] if len(parents) > _PAGE else None}
 
     def GET_tasks_x_events(self, id: str, query: Query, _: typing.Any) -> Answer:
         task = self.task(id)

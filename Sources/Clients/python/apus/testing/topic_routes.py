@@ -143,7 +143,7 @@ class TopicRoutes(Answering):
         if not tasks and given["idempotency_key"] is None:
             return 200, {"id": None, "topic": topic, "tasks": []}
         keys = {name: given[name] for name in ("idempotency_key", "idempotency_window")}
-        graph = Graph({"name": topic, "on_task_failure": "continue", "tasks": tasks} | keys, self.ledger.now, self.defaults, may_be_empty=True)
+        graph = Graph({"name": topic, "on_task_failure": "continue", "tasks": tasks} | keys, self.ledger.now, self.defaults, is_message=True)
         graph.meaning = written([topic, body])
         workflow, is_repeated = self.workflows.submit(graph)
         told = [{"subscription": ref, "id": id} for ref, id in workflow.refs.items()]

@@ -11,9 +11,9 @@ import typing
 import unittest.mock
 
 import apus
-from apus import batches, streams
+from apus import batches, streams, workflows
 
-Answer = collections.abc.Callable[[str, str, "bytes | None"], tuple[int, str]]
+Answer = collections.abc.Callable[[str, str, "bytes | None", str], tuple[int, bytes]]
 URL = "http://memory.invalid"
 
 
@@ -45,13 +45,13 @@ class Transport:
             """One that is at work in this process has a real node."""
             return path.startswith("/api/leases") and nodes.addresses[0].host not in URL
 
-        def read(nodes: typing.Any, path: str, answered: tuple[int, str], wants: dict[str, type] | None) -> typing.Any:
+        def read(nodes: typing.Any, path: str, answered: tuple[int, bytes], wants: dict[str, type] | None) -> typing.Any:
             status, text = answered
             _, _, wait = path.partition("?wait=")
             if wait and status < 300:
                 # Nothing more can happen meanwhile. A client that waits on finds at the next look that its time is over.
                 clock.wait(float(wait))
-            return nodes.read(nodes.current, status, "1" if status == 503 else None, text.encode(), wants)
+            return nodes.read(nodes.current, status, "1" if status == 503 else None, text, wants)
 
         def once(
             nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, wants: dict[str, type] | None = None,
@@ -59,16 +59,17 @@ class Transport:
         ) -> typing.Any:
             if is_of_worker(nodes, path):
                 return once_there(nodes, method, path, body, timeout, wants=wants, headers=headers)
-            return read(nodes, path, answer(method, path, body), wants)
+            return read(nodes, path, answer(method, path, body, (headers or {}).get("Content-Type", "")), wants)
 
         async def once_async(
             nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, wants: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
+            request = method, path, body, (headers or {}).get("Content-Type", "")
             if threading.current_thread() is threading.main_thread():
-                return read(nodes, path, answer(method, path, body), wants)
+                return read(nodes, path, answer(*request), wants)
             # A function on the loop of all others must not hold it up while it waits for one of them.
-            return read(nodes, path, await asyncio.to_thread(answer, method, path, body), wants)
+            return read(nodes, path, await asyncio.to_thread(answer, *request), wants)
 
         reason_there = library._Steps._reason
 
@@ -80,7 +81,7 @@ class Transport:
             clock.wait(seconds)
 
         self._patches: list[typing.Any] = [
-            *(unittest.mock.patch.object(module, "time", clock) for module in (library, streams, batches)),
+            *(unittest.mock.patch.object(module, "time", clock) for module in (library, streams, batches, workflows)),
             unittest.mock.patch.object(library._Steps, "_reason", reason),
             unittest.mock.patch.object(library._Nodes, "once", once),
             unittest.mock.patch.object(library._Nodes, "rest", staticmethod(clock.wait)),

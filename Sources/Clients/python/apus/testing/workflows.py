@@ -2,29 +2,46 @@
 
 from __future__ import annotations
 
+import collections
 import dataclasses
 
 from .fields import rfc3339
-from .graphs import Graph, Step
-from .ledger import Ledger
+from .graphs import GROUP_RULE, GROUPED_STEPS, GROUPS, Graph, Step
 from .problems import JSON, Problem, unknown_types
-from .records import NODE, Spec, Task, explained
+from .records import GATE, NESTED, NODE, UNKNOWN_END, Spec, Task, explained
+from .waiting import WaitingLedger
 
 _LEAVES = 100
 _TASKS = 1000
+#: Steps of each group that the document of a workflow has, and in which order they are chosen.
+_SHOWN = 20
+_URGENCY = {"failed": 0, "expired": 0, "processing": 1, "blocked": 2, "scheduled": 2, "pending": 2, "cancelled": 3, "completed": 4}
+
+
+def _counts(steps: list[Task]) -> JSON:
+    of = collections.Counter(step.status for step in steps)
+    return {
+        "total": len(steps), "completed": of["completed"], "failed": of["failed"] + of["expired"], "cancelled": of["cancelled"],
+        "running": of["processing"], "waiting": of["blocked"] + of["scheduled"] + of["pending"]}
 
 
 @dataclasses.dataclass
 class Workflow:
     root: Task
     name: str | None
-    stops_on_failure: bool
+    on_task_failure: str
     callbacks: dict[str, Spec]
     #: In the order in which they came.
     tasks: list[Task] = dataclasses.field(default_factory=list)
     #: In the order in which they ended: all of that may be at one moment.
     ended: list[Task] = dataclasses.field(default_factory=list)
     failed_by: Task | None = None
+    #: By groups: their steps, those whose end is not told yet, and one that has ended without success.
+    groups: dict[str, list[Task]] = dataclasses.field(default_factory=dict)
+    open: dict[str, set[str]] = dataclasses.field(default_factory=dict)
+    broken: dict[str, Task] = dataclasses.field(default_factory=dict)
+    #: Its steps are the tasks of a message, of which each is run again by itself.
+    is_message: bool = False
 
     @property
     def steps(self) -> list[Task]:
@@ -43,41 +60,52 @@ class Workflow:
             return "calling_back"
         if "compensation" in roles:
             return "compensating"
-        return "failing" if self.failed_by or self.root.is_cancel_requested else "running"
+        return "failing" if self.failed_by or self.root.is_cancel_requested else self._open_status
+
+    @property
+    def _open_status(self) -> str:
+        return "paused" if self.on_task_failure == "pause" and not any(step.is_open for step in self.steps) else "running"
+
+    def parents(self, task: Task) -> list[JSON]:
+        """The steps of the group that a task has waited for. Of a callback: all steps that no other one waits for."""
+        if task.spec.after_group:
+            steps = self.groups.get(task.spec.after_group, [])
+        else:
+            single = [step for step in self.steps if not step.spec.group and step.ref != GATE]
+            needed, joined = {id for step in single for id in step.spec.depends_on}, {step.spec.after_group for step in single}
+            steps = [step for step in single if step.id not in needed]
+            steps += [step for name, members in self.groups.items() if name not in joined for step in members]
+        return [({"id": step.id} | UNKNOWN_END if step.is_open else step.outcome) | {"ref": step.ref}
+                for step in sorted(steps, key=lambda step: step.id)]
 
     def summary(self) -> JSON:
         root = self.root
-        status = root.status if not root.is_open else "failing" if root.is_cancel_requested else "running"
+        status = root.status if not root.is_open else "failing" if root.is_cancel_requested else self._open_status
         finished = rfc3339(root.finished_at) if root.finished_at else None
         return {"id": root.id, "name": self.name, "status": status, "node": NODE, "created_at": rfc3339(root.created_at), "finished_at": finished}
 
     def document(self) -> JSON:
-        names = {step.id: step.ref for step in self.steps}
+        shown = {step.id for steps in self.groups.values() for step in sorted(steps, key=lambda step: _URGENCY[step.status])[:_SHOWN]}
+        told = [task for task in self.tasks if not task.spec.group or task.id in shown]
+        names = {step.id: step.ref for step in told if step.role == "step"}
         tasks: list[JSON] = [{
             "ref": task.ref, "id": task.id, "role": task.role, "task_type": task.spec.task_type, "status": task.status,
-            "depends_on": [names.get(id, id) for id in task.spec.depends_on], "attempt": task.attempt, "worker": NODE if task.attempt else None,
+            "depends_on": [names.get(id, id) for id in task.spec.depends_on], "attempt": task.attempt, "worker": task.worker,
             "started_at": rfc3339(task.started_at) if task.started_at else None,
             "finished_at": rfc3339(task.finished_at) if task.finished_at else None, "error": explained(task.error),
-        } for task in self.tasks]
-        steps = [task["status"] for task in tasks if task["role"] == "step"]
-
-        def count(*statuses: str) -> int:
-            return sum(status in statuses for status in steps)
-
-        return self.summary() | {
-            "status": self.status, "on_task_failure": "stop" if self.stops_on_failure else "continue",
+        } | {name: group for name in ("group", "after_group") if (group := getattr(task.spec, name))} for task in told]
+        groups = [{"name": name, "steps": _counts(steps)} for name, steps in self.groups.items()]
+        return self.summary() | ({"groups": groups} if groups else {}) | {
+            "status": self.status, "on_task_failure": self.on_task_failure,
             "cancel_requested": self.root.is_cancel_requested, "failed_by": self.failed_by.ref if self.failed_by else None,
             "error": explained(self.root.error), "callback": None,
-            "progress": {
-                "total": len(steps), "completed": count("completed"), "failed": count("failed", "expired"), "cancelled": count("cancelled"),
-                "running": count("processing"), "waiting": count("blocked", "scheduled", "pending")},
-            "tasks": tasks,
+            "progress": _counts(self.steps), "tasks": tasks,
             "edges": [{"from": name, "to": task["ref"]} for task in tasks if task["role"] == "step" for name in task["depends_on"]],
         }
 
 
 class Workflows:
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: WaitingLedger) -> None:
         self.ledger = ledger
         self.all: dict[str, Workflow] = {}
         ledger.on_told = self._follow_end
@@ -97,24 +125,31 @@ class Workflows:
         metadata = {} if graph.name is None else {"name": graph.name}
         ttl = max((step.spec.result_ttl for step in graph.steps), default=Spec().result_ttl)
         root = self.ledger.accept(Spec("workflow", metadata=metadata, result_ttl=ttl, key=graph.key), id=id, workflow=id, role="root")
-        workflow = self.all[id] = Workflow(root, graph.name, graph.stops_on_failure, graph.callbacks)
+        workflow = self.all[id] = Workflow(root, graph.name, graph.on_task_failure, graph.callbacks, is_message=graph.is_message)
         if graph.key:
             self.ledger.keys[graph.key, None] = graph.meaning, id, self.ledger.now + (graph.window or root.spec.window)
         self._add(workflow, graph.steps)
-        if not graph.steps:
-            self.advance(workflow)
         return workflow, False
 
     def extend(self, workflow: Workflow, graph: Graph) -> None:
         self._check(graph.steps, {})
-        if not graph.steps:
-            return
+        if graph.steps:
+            self._check_room(workflow, graph.steps)
+            self._add(workflow, graph.steps)
+        gate = self.ledger.tasks.get(workflow.refs.get(GATE, ""))
+        if graph.is_last and gate and gate.is_open:
+            self.ledger.answer(gate, "null")
+
+    @staticmethod
+    def _check_room(workflow: Workflow, steps: list[Step]) -> None:
         id = workflow.root.id
         if not workflow.root.is_open or workflow.status != "running" or not any(task.is_open for task in workflow.tasks):
             raise Problem("wrong-state", f"workflow {id} is about to end, or has ended: it takes no more tasks", id=id)
-        if len(workflow.tasks) + len(graph.steps) > _TASKS:
+        groups = [spec.group for spec in (*(task.spec for task in workflow.tasks), *(step.spec for step in steps))]
+        if len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
+            raise Problem.at("/tasks", f"{GROUP_RULE}; nothing was added")
+        if groups.count(None) > _TASKS:
             raise Problem("full", "no node has room for more tasks; try again in 1 seconds")
-        self._add(workflow, graph.steps)
 
     def _check(self, steps: list[Step], callbacks: dict[str, Spec]) -> None:
         specs = [step.spec for step in steps] + [step.compensation for step in steps if step.compensation] + list(callbacks.values())
@@ -122,7 +157,7 @@ class Workflows:
         if unknown:
             raise unknown_types(unknown, self.ledger.known(), "/tasks", "unknown task types")
         for place, step in enumerate(steps):
-            missing = [position for position, id in enumerate(step.spec.depends_on) if not self.ledger.find(id)]
+            missing = [position for position, id in enumerate(step.spec.depends_on) if not self.ledger.exists(id)]
             if missing:
                 raise Problem("invalid-input", "a task depends on tasks that do not exist; nothing was accepted", [
                     {"pointer": f"/tasks/{place}/depends_on/{position + len(step.parents)}",
@@ -135,8 +170,12 @@ class Workflows:
         for id, step in zip(ids, steps):
             workflow.tasks.append(self.ledger.accept(
                 step.spec, id=id, workflow=workflow.root.id, ref=step.ref, compensation=step.compensation))
+            if step.group:
+                workflow.groups.setdefault(step.group, []).append(workflow.tasks[-1])
+                workflow.open.setdefault(step.group, set()).add(id)
         for id in ids:
             self.ledger.settle(self.ledger.tasks[id])
+        self.advance(workflow)
 
     def cancel(self, workflow: Workflow) -> None:
         workflow.root.is_cancel_requested = True
@@ -145,10 +184,20 @@ class Workflows:
     # What follows
 
     def _follow_end(self, task: Task) -> None:
+        inner = self.all.get(task.awaited[-1].id) if task.spec.task_type == NESTED and task.awaited else None
+        if inner and inner.root.is_open:
+            self.cancel(inner)
         workflow = self.all.get(task.workflow or "")
-        if workflow and task.role != "root":
-            workflow.ended.append(task)
-            self.advance(workflow)
+        if not workflow or task.role == "root" or not workflow.root.is_open:
+            return
+        workflow.ended.append(task)
+        if group := task.spec.group:
+            workflow.open[group].discard(task.id)
+            is_first_failure = task.status != "completed" and workflow.broken.setdefault(group, task) is task
+            # Nothing else follows, and a look at all steps for each of them would take long.
+            if workflow.open[group] and not is_first_failure:
+                return
+        self.advance(workflow)
 
     def advance(self, workflow: Workflow) -> None:
         """Decides what is next; whatever ends by that comes here again."""
@@ -157,17 +206,38 @@ class Workflows:
             return
         tolerated = self._tolerated(steps)
         failed = [task for task in workflow.ended if task.role == "step" and task.status != "completed" and task.id not in tolerated]
-        if failed and workflow.stops_on_failure and not workflow.failed_by and not root.is_cancel_requested:
+        if failed and workflow.on_task_failure == "stop" and not workflow.failed_by and not root.is_cancel_requested:
             workflow.failed_by = failed[0]
         if workflow.failed_by or root.is_cancel_requested:
             waiting = [step for step in steps if step.is_open and step.status != "processing"]
             if waiting:
                 return self.ledger.cancel_together(waiting)
+        elif self._join(workflow):
+            return
         if sum(task.role == "step" for task in workflow.ended) < len(steps):
             return
         has_failed = bool(workflow.failed_by or failed)
+        if has_failed and workflow.on_task_failure == "pause" and not root.is_cancel_requested:
+            return
         if (not has_failed or self._compensate(workflow)) and self._call_back(workflow, has_failed=has_failed):
             self._end(workflow, failed, has_failed=has_failed)
+
+    def _join(self, workflow: Workflow) -> bool:
+        """Releases, or ends, the steps whose groups have ended. True: one has ended, whose end is looked at by itself."""
+        gate = next((step for step in workflow.steps if step.ref == GATE and step.status != "completed"), None)
+        for step in workflow.steps:
+            if not step.awaits_group or not self.ledger.is_at_its_turn(step):
+                continue
+            group, policy = step.spec.after_group or "", step.spec.on_group_failure
+            failure = gate if gate and not gate.is_open else None if policy == "run" else workflow.broken.get(group)
+            if failure:
+                message = f"task {failure.id}, of the group that it waits for, has not completed"
+                step.error = {"type": "dependency_failed", "message": message, "retryable": False} if policy == "fail" else None
+                self.ledger.end(step, "failed" if policy == "fail" else "cancelled")
+                return True
+            if not gate and not workflow.open.get(group):
+                self.ledger.wake(step)
+        return False
 
     @staticmethod
     def _tolerated(steps: list[Task]) -> set[str]:
@@ -200,8 +270,9 @@ class Workflows:
         """Whether all callbacks have ended."""
         fitting = ["always", "on_failure" if has_failed else "on_success"]
         known = {task.ref: task for task in workflow.tasks if task.role == "callback"}
-        needed = {parent for step in workflow.steps for parent in step.spec.depends_on}
-        leaves = [step.id for step in workflow.steps if step.id not in needed][:_LEAVES]
+        single = [step for step in workflow.steps if not step.spec.group]
+        needed = {parent for step in single for parent in step.spec.depends_on}
+        leaves = [step.id for step in single if step.id not in needed][:_LEAVES]
         if known:
             return not any(task.is_open for task in known.values())
         missing = {occasion: spec for occasion, spec in workflow.callbacks.items() if occasion in fitting}
@@ -210,7 +281,8 @@ class Workflows:
         return not missing
 
     def _enqueue(self, workflow: Workflow, spec: Spec, role: str, ref: str, after: list[str], undoes: str | None = None) -> None:
-        spec = dataclasses.replace(spec, depends_on=after, on_dependency_failure="run")
+        is_paged = role == "callback" and (bool(workflow.groups) or len(after) == _LEAVES)
+        spec = dataclasses.replace(spec, depends_on=after, on_dependency_failure="run", is_paged=is_paged)
         task = self.ledger.accept(spec, workflow=workflow.root.id, role=role, ref=ref, undoes=undoes)
         workflow.tasks.append(task)
         self.ledger.settle(task)

@@ -1,0 +1,93 @@
+"""Reads the member `unique` of a submitted task."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+import typing
+
+from .fields import DAY, HORIZON, KEY_BYTES, Reader
+from .problems import quoted, written
+from .records import PAYLOAD_BYTES, Spec, Unique
+
+_MODES = {"until": "keep", "at_most": "replace", "size": "append", "align": "append"}
+
+
+@dataclasses.dataclass
+class UniqueFields:
+    """Before the other fields of the task are known."""
+
+    reader: Reader
+    unique: Unique
+    align: int | None = None
+
+    @classmethod
+    def read(cls, value: typing.Any, place: str, reader: Reader) -> UniqueFields | None:
+        if isinstance(value, str):
+            return cls(reader, Unique(value)) if reader.text(value, place, KEY_BYTES) else None
+        if not reader.a(dict, value, place, 'a key, or an object with "key"'):
+            return None
+        members = reader.members(value, ["key", "on_repeat", *_MODES], place)
+        given = {name: cls._member(name, member, inner, reader) for name, member, inner in members}
+        given = {name: member for name, member in given.items() if member is not None and (name, member) != ("until", "start")}
+        if reader.is_wrong(place):
+            return None
+        if "key" not in given:
+            reader.report(f"{place}/key", "is required")
+        for name, mode in _MODES.items():
+            if name in given and mode != given.get("on_repeat", "keep"):
+                reader.report(f"{place}/{name}", f'is only for "on_repeat": "{mode}"')
+        align = given.pop("align", None)
+        return None if reader.is_wrong(place) else cls(reader, Unique(**given), align)
+
+    @staticmethod
+    def _member(name: str, value: typing.Any, place: str, reader: Reader) -> typing.Any:
+        match name:
+            case "key":
+                return reader.text(value, place, KEY_BYTES)
+            case "on_repeat":
+                return reader.word(value, place, ["keep", "replace", "append"])
+            case "until" if type(value) not in (int, float):
+                return reader.word(value, place, ["start", "end"])
+            case "size":
+                return reader.whole(value, place, 2, Unique.size)
+        return reader.seconds(value, place, DAY if name == "align" else HORIZON, allows_zero=name == "at_most")
+
+    def settle(self, spec: Spec, named: set[str], now: int) -> None:
+        """Makes the task's lane of its queue, its type and its key."""
+        reader, unique = self.reader, self.unique
+        for field in ("ordering_key", "depends_on"):
+            if field in named:
+                reader.report("/unique", f'"{field}" is given too: a task that takes others in cannot have it')
+        try:
+            unique.key = re.sub(r"\{\{(.*?)\}\}", lambda place: _text(place[1].replace(" ", ""), spec.payload), unique.key)
+        except LookupError as error:
+            return reader.report("/unique/key", f"names {quoted(error.args[0])}, which the task does not have")
+        if not 1 <= len(unique.key.encode()) <= KEY_BYTES:
+            return reader.report("/unique/key", f"must be 1...{KEY_BYTES} bytes with the values of the payload")
+        if self.align:
+            if named & {"delay", "run_at"}:
+                reader.report("/unique/align", 'says when the task starts: leave "delay" and "run_at" out')
+            spec.delay = self.align - now % self.align
+            unique.window = now + spec.delay
+        if unique.at_most is not None:
+            spec.delay = min(spec.delay, unique.at_most)
+        if unique.on_repeat == "append":
+            if len(spec.payload) + 2 > PAYLOAD_BYTES:
+                return reader.report("/payload", f"must be at most {PAYLOAD_BYTES - 2} bytes to fit an array")
+            spec.payload = f"[{spec.payload}]"
+        spec.unique, spec.ordering_key = unique, f"\0unique/{spec.queue}\n{spec.task_type}\n{unique.key}"
+
+
+def _text(path: str, payload: str) -> str:
+    """Raises `LookupError` if the payload has no such value."""
+    found: typing.Any = {"payload": json.loads(payload)}
+    for step in path.split("."):
+        if isinstance(found, list) and step.isdecimal() and int(step) < len(found):
+            found = found[int(step)]
+        elif isinstance(found, dict) and step in found:
+            found = found[step]
+        else:
+            raise LookupError(path)
+    return "" if found is None else found if isinstance(found, str) else written(found)

@@ -1,0 +1,140 @@
+"""Tasks of a cluster in memory that take others in, that wait for a client, and whose attempts end by waiting."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from .fields import DAY, HORIZON
+from .ledger import Ledger
+from .problems import JSON, written
+from .records import PAYLOAD_BYTES, SIGNAL, WAIT, Awaited, Spec, Task, Unique
+
+_AWAITED = 100
+_YEAR = HORIZON * 1000
+#: By which a signal outlasts who waits for it.
+_GRACE = 600_000
+
+
+class WaitingLedger(Ledger):
+    # One task per key
+
+    def take_in(self, spec: Spec) -> Task | None:
+        unique, lane = spec.unique, spec.ordering_key
+        if not unique or not lane:
+            return None
+        last = self.tasks[self.lanes[lane][-1]] if self.lanes[lane] else None
+        last = last if last and not last.is_cancel_requested and (last.expires is None or last.expires > self.now) else None
+        if unique.on_repeat == "keep" and unique.until != "start":
+            held = self.bound(("\0", lane))
+            return last if last and unique.until == "end" else self.tasks[held[1]] if held else None
+        own = last.spec.unique if last else None
+        if not last or not own or last.run > 1 or last.attempt:
+            return None
+        if unique.on_repeat == "keep":
+            return last
+        if own.on_repeat != unique.on_repeat:
+            return None
+        if own.on_repeat == "replace":
+            last.spec.payload = spec.payload
+            last.expires = last.expires if spec.expiry is None else self.now + spec.expiry
+            self._start(last, min(self.now + spec.delay, last.created_at + (_YEAR * 2 if own.at_most is None else own.at_most)))
+        elif last.requests >= own.size or unique.window > own.window:
+            return None
+        elif len(last.spec.payload) + len(spec.payload) - 2 >= PAYLOAD_BYTES:
+            self._start(last, self.now)
+            return None
+        else:
+            last.spec.payload = f"{last.spec.payload[:-1]},{spec.payload[1:]}"
+            if last.requests + 1 == own.size:
+                self._start(last, self.now)
+        last.requests += 1
+        return last
+
+    def _start(self, task: Task, time: int) -> None:
+        task.due = time if time > self.now else None
+        if task.status != "blocked":
+            task.status = "scheduled" if task.due else "pending"
+        self.follow(task)
+
+    def accept(self, spec: Spec, **more: object) -> Task:
+        spec.depends_on = [self.signal(id[1:], spec.expiry).id if id.startswith(SIGNAL) else id for id in spec.depends_on]
+        task = super().accept(spec, **more)
+        if spec.unique and isinstance(spec.unique.until, int):
+            self.keys["\0", spec.ordering_key] = "", task.id, self.now + spec.unique.until
+        return task
+
+    # Tasks that a client completes
+
+    def signal(self, name: str, patience: int | None) -> Task:
+        """The task that stands for a signal. Who waits for it, or who sends it, makes it."""
+        expiry = min((_YEAR if patience is None else patience) + _GRACE, _YEAR)
+        spec = Spec(WAIT, queue="signals", expiry=expiry, result_ttl=7 * DAY * 1000, metadata={"signal": name},
+                    ordering_key=f"\0signal/{name}", unique=Unique(name, until="end"))
+        task = self.take_in(spec) or self.accept(spec)
+        if task.is_open and (task.expires or 0) < self.now + expiry:
+            task.expires = self.now + expiry
+            self.follow(task)
+        return task
+
+    def is_at_its_turn(self, task: Task) -> bool:
+        return self._verdict(task) == "runs"
+
+    def answer(self, task: Task, result: str | None, error: JSON | None = None) -> None:
+        """`result`: JSON; None: it fails."""
+        task.result, task.error = result, error
+        if task.spec.unique and result is not None:
+            self.keys["\0", task.spec.ordering_key] = "", task.id, self.now + task.spec.result_ttl
+        self.end(task, "failed" if result is None else "completed")
+
+    # Attempts that wait
+
+    def take(self, task: Task, outcome: JSON, result: str | None) -> None:
+        if "wait" not in outcome or not task.is_open:
+            return super().take(task, outcome, result)
+        if task.is_cancel_requested:
+            return self.end(task, "cancelled", of_attempt=True)
+        wait = outcome["wait"]
+        delay = int(wait["seconds"] * 1000 + 0.5) if "seconds" in wait else None
+        new = [Awaited(id.lower()) for id in wait["tasks"]] + [Awaited(self.signal(name, delay).id, name) for name in wait["signals"]]
+        awaited = {each.signal or (each.id,): each for each in task.awaited}
+        awaited = {name: each for name, each in awaited.items() if name not in {one.signal or (one.id,) for one in new}}
+        awaited |= {each.signal or (each.id,): each for each in new}
+        objection = (
+            "it may be started only once, and the next attempt would be a second start" if task.spec.delivery == "at_most_once"
+            else "it waits for itself" if any(each.id == task.id for each in new)
+            else f"one run may wait for {_AWAITED} different tasks and signals" if len(awaited) > _AWAITED else None)
+        if objection:
+            return self._fail(task, {"type": "cannot_wait", "message": objection, "retryable": False})
+        if "checkpoint" in wait:
+            task.checkpoint = written(wait["checkpoint"])
+        task.awaited, task.awaits_any, task.error = list(awaited.values()), wait["any"], None
+        task.status, task.due = "blocked" if new else "scheduled", self.now + (_YEAR if delay is None else delay)
+        task.note("suspended", self.now, of_attempt=True)
+        self.follow(task)
+        for each in new:
+            self.children[each.id].append(task.id)
+            other = self.find(each.id)
+            if not other or not other.is_open:
+                self._hear(task, other.outcome if other else {"id": each.id, "status": "lost", "result_bytes": 0, "error": None})
+
+    def _learn(self, task: Task, parent: Task) -> None:
+        if task.is_suspended:
+            self._hear(task, parent.outcome)
+        else:
+            super()._learn(task, parent)
+
+    def _hear(self, task: Task, outcome: JSON) -> None:
+        for each in task.awaited if task.is_suspended else ():
+            if each.is_open and each.id == outcome["id"]:
+                each.outcome, each.is_open = outcome, False
+                if task.awaits_any or not task.is_suspended:
+                    self.wake(task)
+
+    def wake(self, task: Task) -> None:
+        if any(each.is_open or each.outcome for each in task.awaited):
+            task.awaited = [dataclasses.replace(each, is_open=False) for each in task.awaited]
+            task.due = None
+        task.has_met_group = True
+        if self._verdict(task) == "runs":
+            task.note("released", self.now)
+        self._release(task)

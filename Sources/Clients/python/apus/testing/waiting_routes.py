@@ -1,0 +1,72 @@
+"""Routes of tasks that a client completes: approvals, signals and files."""
+
+from __future__ import annotations
+
+import base64
+import json
+import typing
+
+from .answering import Answer, Answering, Query
+from .fields import DAY, HORIZON, KEY_BYTES, SIGNAL_RULE, Reader, is_signal, rfc3339
+from .problems import JSON, Problem, quoted, written
+from .records import WAIT, Spec
+
+_FILE_BYTES = 12_000_000
+
+
+class WaitingRoutes(Answering):
+    def POST_tasks_x_complete(self, id: str, query: Query, body: typing.Any) -> Answer:
+        return self._answer(id, query, written(self._members(body, "result", "result").get("result")), None)
+
+    def POST_tasks_x_fail(self, id: str, query: Query, body: typing.Any) -> Answer:
+        given = self._members(body, "error", "type", "message", "retryable", "retry_after")
+        return self._answer(id, query, None, {"type": given.get("type") or "rejected", "message": given.get("message") or "", "retryable": False})
+
+    @staticmethod
+    def _members(body: typing.Any, what: str, *names: str) -> JSON:
+        reader = Reader()
+        given = {name: value for name, value, _ in reader.members(body, names)} if reader.a(dict, body, "", "an object") else {}
+        if reader.errors:
+            raise Problem.of(reader.errors, what, "nothing was done")
+        return given
+
+    def _answer(self, id: str, query: Query, result: str | None, error: JSON | None) -> Answer:
+        task = self.task(id)
+        self.check(query)
+        if task.spec.task_type != WAIT:
+            raise Problem("wrong-state", f"task {task.id} is run by a handler: clients end only tasks of the type {WAIT}", id=task.id)
+        if is_recorded := task.is_open:
+            if not self.ledger.is_at_its_turn(task):
+                raise Problem("wrong-state", f"task {task.id} is not at its turn: tasks that it depends on have not ended", id=task.id)
+            self.ledger.answer(task, result, error)
+        return 200, {"id": task.id, "status": task.status, "recorded": is_recorded}
+
+    def POST_signals_x(self, name: str, query: Query, body: typing.Any) -> Answer:
+        self.check(query)
+        if not is_signal(name):
+            raise Problem.at("signal", f"{SIGNAL_RULE}, got {quoted(name)}")
+        return self._answer(self.ledger.signal(name, 0).id, {}, written(body), None)
+
+    def POST_files(self, query: Query, content: bytes) -> Answer:
+        self.check(query, "name", "ttl")
+        seconds, name = query.get("ttl", f"{DAY}"), query.get("name")
+        if not seconds.isdecimal() or not 1 <= int(seconds) <= HORIZON:
+            raise Problem.at("?ttl", f"must be 1...{HORIZON} seconds, got {quoted(seconds)}")
+        if name is not None and not 1 <= len(name.encode()) <= KEY_BYTES:
+            raise Problem.at("?name", f"must be 1...{KEY_BYTES} bytes, got {len(name.encode())}")
+        if len(content) > _FILE_BYTES:
+            raise Problem("content-too-large", f"the body may have {_FILE_BYTES} bytes")
+        task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=int(seconds) * 1000, metadata={"name": name} if name else {}))
+        self.ledger.answer(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
+        return 201, {
+            "id": task.id, "bytes": len(content), "content_type": self.content_type, "expires_at": rfc3339(self.ledger.now + task.spec.result_ttl)}
+
+    def GET_files_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+        self.check(query)
+        task = self.ledger.tasks.get(id.lower())
+        file = json.loads(task.result) if task and task.result else None
+        if not isinstance(file, dict) or not file.keys() >= {"content_type", "base64"}:
+            raise Problem("not-found", f"there is no file {id}; it never was, or its time was over long ago", id=id)
+        if not self.ledger.find(id.lower()):
+            raise Problem("result-expired", f"file {id} is not kept any more", id=id)
+        return 200, base64.b64decode(file["base64"])

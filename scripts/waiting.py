@@ -1,0 +1,184 @@
+"""Parts of `scripts/bench` about tasks that take others in, that wait, and that are joined. They use the library for Python."""
+
+import collections
+import collections.abc
+import concurrent.futures
+import pathlib
+import statistics
+import sys
+import threading
+import time
+import typing
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "Sources/Clients/python"))
+
+import apus
+
+_KEYS = 100
+#: Tasks that become due in a second. One worker in Python has to keep up with them.
+_DUE_RATE = 2000
+
+
+class Cluster(typing.Protocol):
+    ports: list[int]
+
+    def verb(self, *arguments: str) -> object: ...
+    def await_healthy(self, seconds: float = 30) -> None: ...
+
+
+def _urls(cluster: Cluster) -> list[str]:
+    return [f"http://127.0.0.1:{port}" for port in cluster.ports]
+
+
+def _client(cluster: Cluster, first: int = 0) -> apus.Client:
+    """It asks one node for as long as that answers."""
+    client = apus.Client(*_urls(cluster), timeout=60)
+    client._steps._nodes.current = first
+    return client
+
+
+def _appended(key: object, payload: object, size: int) -> apus.Call[typing.Any]:
+    options = {"delay": 1, "unique": {"key": f"{key}", "on_repeat": "append", "size": size}}
+    return apus.Call(apus.Definition("echo", print), payload, options)
+
+
+def unique(cluster: Cluster, count: int) -> None:
+    """Three clients, one at each node. Each node is killed once while they send."""
+    nodes = len(cluster.ports)
+    rounds = max(2, -(-count // (_KEYS * nodes * nodes)))
+    # Of each client and key: the task that each payload went into, in their order.
+    told: dict[tuple[int, int], list[str]] = collections.defaultdict(list)
+
+    def send(sender: int, halfway: threading.Event) -> None:
+        client = _client(cluster, sender)
+        for turn in range(rounds):
+            if turn == rounds // 2:
+                halfway.set()
+            handles = client.submit_many(_appended(key, [sender, key, len(told[sender, key])], 200) for key in range(_KEYS))
+            for key, handle in enumerate(handles):
+                told[sender, key].append(handle.id)
+
+    took = 0.0
+    with concurrent.futures.ThreadPoolExecutor(nodes) as pool:
+        for victim in range(1, nodes + 1):
+            begin, halfway = time.monotonic(), threading.Event()
+            senders = [pool.submit(send, sender, halfway) for sender in range(nodes)]
+            halfway.wait(120)
+            cluster.verb("kill", f"{victim}")
+            for sender in senders:
+                sender.result()
+            took += time.monotonic() - begin
+            cluster.verb("restart", f"{victim}")
+            cluster.await_healthy(120)
+    client = _client(cluster)
+    batches = {id: client.result(id) for id in {id for ids in told.values() for id in ids}}
+    for (sender_, key), ids in told.items():
+        found = [(id, number) for id in dict.fromkeys(ids) for who, of, number in batches[id] if (who, of) == (sender_, key)]
+        if found != [(id, number) for number, id in enumerate(ids)]:
+            sys.exit(f"bench: the payloads of client {sender_} for key {key} are not each once, in order, in the tasks that took them")
+    sent = sum(map(len, told.values()))
+    completed = _completed(client)
+    if sum(map(len, batches.values())) != sent or completed - batches.keys():
+        sys.exit("bench: there are payloads or tasks that no answer has named")
+    print(f"{sent:,} submissions to {_KEYS} keys at {nodes} nodes, each killed once: {sent / took:,.0f} per second, {len(batches):,} tasks; "
+          "each payload is in one of them, in its order")
+    _one_key(cluster, count)
+
+
+def _completed(client: apus.Client) -> set[str]:
+    ids: set[str] = set()
+    cursor = ""
+    while True:
+        page = client.call("GET", f"/api/tasks?task_type=echo&limit=1000{cursor}")
+        ids |= {task["id"] for task in page["tasks"]}
+        if not page["next_cursor"]:
+            return ids
+        cursor = f"&cursor={page['next_cursor']}"
+
+
+def _one_key(cluster: Cluster, count: int) -> None:
+    def rate(total: int, at_once: int) -> float:
+        def send(sender: int) -> None:
+            client = _client(cluster, sender % len(cluster.ports))
+            for _ in range(each):
+                client.submit_many([_appended("one", 7, 1000)] * at_once)
+
+        begin, each = time.monotonic(), max(1, total // (4 * at_once))
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            list(pool.map(send, range(4)))
+        return 4 * each * at_once / (time.monotonic() - begin)
+
+    print(f"one key takes from 4 clients, per second: {rate(count // 20, 1):,.0f} single submissions, {rate(count // 2, 500):,.0f} in batches of 500")
+
+
+def suspended(cluster: Cluster, count: int) -> None:
+    """One node owns all tasks, and is killed. A fifth of them become due in the seconds that follow, the others in an hour."""
+    owner, other = _client(cluster, 1), _client(cluster, 0)
+    request = {"worker": "bench", "task_types": ["nap"], "max": 500, "wait": 1}
+    owner.call("POST", "/api/leases", request | {"wait": 0})
+
+    def suspend(total: int, wait: collections.abc.Callable[[int], dict[str, typing.Any]]) -> None:
+        for first in range(0, total, 10_000):
+            if owner.call("POST", "/api/tasks/batch", [{"task_type": "nap", "max_retries": 0}] * min(10_000, total - first))["rejected"]:
+                sys.exit("bench: tasks were rejected")
+        done = 0
+        while done < total:
+            if leases := owner.call("POST", "/api/leases", request)["leases"]:
+                owner.call("POST", "/api/leases/outcomes", [{"lease": one["lease"], "wait": wait(done + n)} for n, one in enumerate(leases)])
+                done += len(leases)
+
+    soon = count // 5
+    begin = time.monotonic()
+    suspend(count - soon, lambda _: {"seconds": 3600})
+    rate = (count - soon) / (time.monotonic() - begin)
+    killed = time.time() + 3 * soon / rate + 2
+
+    def due_soon(number: int) -> dict[str, typing.Any]:
+        due = killed + number / _DUE_RATE
+        # Each tenth waits for a signal, too, which does not come.
+        return {"seconds": max(0, due - time.time()), "checkpoint": due, "signals": [] if number % 10 else [f"never-{number}"]}
+
+    suspend(soon, due_soon)
+    running = len(other.call("GET", "/api/tasks?status=processing")["tasks"])
+    begin = time.monotonic()
+    other.result(other.submit("noop"))
+    print(f"{count:,} attempts end by waiting, {rate:,.0f} per second; then {running} tasks have a slot, and a new one has its result after "
+          f"{(time.monotonic() - begin) * 1000:.0f} ms")
+    if running or time.time() > killed:
+        sys.exit("bench: tasks have a slot, or were due before the kill")
+    time.sleep(max(0, killed - time.time()))
+    cluster.verb("kill", "2")
+    late: dict[str, float] = {}
+    while len(late) < soon:
+        if time.time() > killed + soon / _DUE_RATE + 60:
+            sys.exit(f"bench: {soon - len(late)} tasks have not begun")
+        if leases := other.call("POST", "/api/leases", request)["leases"]:
+            now = time.time()
+            late = {one["task"]["id"]: now - one["task"]["checkpoint"] for one in leases} | late
+            other.call("POST", "/api/leases/outcomes", [{"lease": one["lease"], "result": None} for one in leases])
+    points = statistics.quantiles(late.values(), n=100)
+    print(f"kill -9 of their owner: {soon:,} are due from then on, {_DUE_RATE:,} per second. A worker has them {points[49]:.2f} s late, p99 "
+          f"{points[98]:.2f} s, from {min(late.values()):.3f} to {max(late.values()):.2f} s")
+
+
+def joined(cluster: Cluster, count: int) -> None:
+    """Steps that return their numbers, and one in Python that adds them up."""
+    worker = apus.Worker(*_urls(cluster), slots=1)
+
+    @worker.task("total")
+    def total(_: object, context: apus.Context) -> list[float]:
+        begin = time.monotonic()
+        return [sum(context.each_result()), time.monotonic() - begin]
+
+    flow, client = apus.Workflow("numbers"), _client(cluster)
+    last = flow.add(total.call(), after=[flow.add("echo", number) for number in range(count)])
+    with worker.running():
+        begin = time.monotonic()
+        handle = client.submit_workflow(flow)
+        sent = time.monotonic() - begin
+        found, reading = client.result(handle[last].id, 600)
+        client.result(handle.id)
+        took = time.monotonic() - begin
+    if found != sum(range(count)):
+        sys.exit(f"bench: the sum is {found}, not {sum(range(count))}")
+    print(f"{count:,} steps and their sum: sent in {sent:.1f} s, ended after {took:.1f} s; the last step read all results in {reading:.1f} s")
