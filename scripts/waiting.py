@@ -165,13 +165,13 @@ def joined(cluster: Cluster, count: int) -> None:
     """Steps that return their numbers, and one in Python that adds them up."""
     worker = apus.Worker(*_urls(cluster), slots=1)
 
-    @worker.task("total")
     def total(_: object, context: apus.Context) -> list[float]:
         begin = time.monotonic()
         return [sum(context.each_result()), time.monotonic() - begin]
 
+    worker.task("total")(total)
     flow, client = apus.Workflow("numbers"), _client(cluster)
-    last = flow.add(total.call(), after=[flow.add("echo", number) for number in range(count)])
+    last = flow.add("total", after=[flow.add("echo", number) for number in range(count)])
     with worker.running():
         begin = time.monotonic()
         handle = client.submit_workflow(flow)

@@ -2,6 +2,7 @@
 
 import os
 
+import pytest
 from conftest import until
 
 #: A task that gets nowhere is given up after five.
@@ -55,6 +56,7 @@ ROWS = """
     """
 
 
+@pytest.mark.skipif(not os.environ.get("APUS_THOROUGH"), reason="each death takes the 5 s of a lease")
 def test_a_loop_whose_worker_is_killed_again_and_again_counts_each_row_once(run, node, tmp_path):
     worker = run(ROWS, beside=True)
     task, saved = node.submit("rows", f"{tmp_path}/end", max_retries=0), 0
