@@ -264,6 +264,9 @@ package final class VirtualDisk: @unchecked Sendable {
         case .truncate(let name, let length):
             let number = try number(of: name, "truncate")
             if contents[number]?.isPadded == true {
+                // A write that was cut short lacked only zeros, and has been read as whole: those stay.
+                let missing = length - (contents[number]?.bytes.count ?? 0)
+                append(Self.padding.prefix(max(missing, 0)), to: number)
                 // They are cut like anything else, so a loss of power may bring them back.
                 contents[number]?.isPadded = false
                 contents[number]?.changes.append(.truncate(tail: Self.padding))

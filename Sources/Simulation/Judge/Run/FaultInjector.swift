@@ -376,7 +376,8 @@ final class FaultInjector: @unchecked Sendable {
             }
         }
         for node in world.nodes {
-            guard case .down(let downfall) = node.life, down[node.index] == 0, !stage.machines[node.index].isAway
+            guard case .down(let downfall) = node.life, down[node.index] == 0, !stage.machines[node.index].isAway,
+                !stage.machines[node.index].isSucceeded
             else { continue }
             switch downfall {
             case .neverStarted, .crashed:
