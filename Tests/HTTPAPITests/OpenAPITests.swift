@@ -160,7 +160,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         case "LeaseOutcomes": return #"[{"lease":"\#(Samples.lease)","result":1}]"#
         case "LeaseResult": return #"{"result":[1]}"#
         case "LeaseWait": return #"{"seconds":5,"signals":["paid"]}"#
-        case "Retry": return #"{"payload":1}"#
+        case "TaskRetry": return #"{"payload":1}"#
         case "WorkflowRetry": return #"{"tasks":{"a":{"payload":1}}}"#
         case "LeaseError": return #"{"message":"m"}"#
         case "LeaseExtension": return #"{"lease_seconds":10}"#

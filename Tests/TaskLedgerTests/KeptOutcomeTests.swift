@@ -114,6 +114,8 @@ import Testing
         #expect(ids.map(bench.node.status) == [.failed, nil, nil])
         #expect(bench.status("a") == .failed && bench.node.owner.letters.count == 5)
         try Self.finish(bench, last)
+        // Until then it could be mended.
+        bench.node.owner.dropExpiredOutcomes(wallClock: end)
         for _ in 0..<10 { bench.node.owner.boundLetters(wallClock: end) }
         #expect(bench.status("a") == nil && bench.node.owner.derivedFault() == nil)
     }

@@ -155,7 +155,8 @@ import Testing
     @Test func aLostLedgerLeavesItsGroupsPartByPart() throws {
         let bench = try Bench([("a", [], false)])
         addGroup(0..<600, to: bench)
-        for start in bench.starts().values { try bench.complete(start) }
+        let done = bench.starts().values
+        for start in done { try bench.complete(start) }
         let copy = try #require(bench.node.copy(of: Sample.ledger))
         var heir = try Bench([("other", [], false)])
         heir.node = OwnerBench(slots: 8)
@@ -172,6 +173,6 @@ import Testing
             heir.node.owner.advanceWorkflows(at: heir.node.now, timestamp: Sample.at, microseconds: 3)
         }
         let ran = try run(heir)
-        #expect(ran.count == 594 && ran.last == "sum" && heir.node.status(bench.root) == .completed)
+        #expect(ran.count + done.count == 602 && ran.last == "sum" && heir.node.status(bench.root) == .completed)
     }
 }

@@ -118,7 +118,7 @@ extension API {
         if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
             throw Problem(.wrongState, "task \(id) is \(task.status.name): it is no dead letter", id: id)
         }
-        if let response = await retryWithWorkflow(id, nil) { return response }
+        if let response = try await retryWithWorkflow(id, nil) { return response }
         return try await carryOut(.retry, for: id)
     }
 

@@ -25,7 +25,7 @@ extension Route {
                 id: "retryTask",
                 summary:
                     "Begins a new run of a task that has failed, was cancelled, or has expired. Its workflow goes on.",
-                parameters: [.id], body: "Retry", isBodyOptional: true,
+                parameters: [.id], body: "TaskRetry", isBodyOptional: true,
                 answers: [.init(status: 200, description: "The task: pending, in its new run.", schema: "Task")],
                 problems: [
                     .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
@@ -65,7 +65,7 @@ extension API {
         let id = try taskID(request)
         _ = try request.query([])
         let payload = try MendingParser.payload(of: request)
-        if let response = await retryWithWorkflow(id, payload) { return response }
+        if let response = try await retryWithWorkflow(id, payload) { return response }
         guard let payload else { return try await carryOut(.retry, for: id) }
         try await refuseOwnPayload(of: id)
         try await requireNewWords()

@@ -37,7 +37,7 @@ extension Schemas {
     ]
 
     static let ofMending: [String: JSONValue] = [
-        "Retry": retried,
+        "TaskRetry": retried,
         "WorkflowRetry": [
             "type": "object", "additionalProperties": false,
             "properties": [
@@ -100,19 +100,39 @@ extension API {
 
     /// A step of a workflow that has failed, or pauses, takes its workflow along.
     ///
-    /// - Returns: nil: it is run again by itself, as any task.
-    func retryWithWorkflow(_ id: TaskID, _ payload: [UInt8]?) async -> Response? {
-        guard confined == nil, case .found(let step) = await service.task(id, wait: nil),
-            step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
-            !step.spec.isOfMessage, case .found(let root) = await service.task(part.workflow, wait: nil),
-            root.status == .failed || !root.status.isFinal && root.spec.plan?.pausesOnFailure == true,
-            await service.useNewWords() == nil
+    /// - Returns: nil: it is run again by itself, as any task. A doubt is an error: alone, the step would miss what was undone.
+    func retryWithWorkflow(_ id: TaskID, _ payload: [UInt8]?) async throws(Problem) -> Response? {
+        guard confined == nil, let step = try await held(id), step.status.isFinal, step.status != .completed,
+            let part = step.spec.workflow, part.isStep, !step.spec.isOfMessage,
+            let root = try await held(part.workflow),
+            root.status == .failed || !root.status.isFinal && root.spec.plan?.pausesOnFailure == true
         else { return nil }
+        switch await service.useNewWords() {
+        case nil: break
+        case .olderMember: return nil
+        case let refusal?: throw problem(of: refusal, taskType: "")
+        }
         let payloads = payload.map { [NewPayload(ref: part.ref, payload: $0)] } ?? []
-        // Dropped: the retry of the step by itself tells what is wrong.
-        guard case .done = try? await service.carryOut(.mend(payloads), for: root.id) else { return nil }
+        do throws(Untold) {
+            guard case .done = try await service.carryOut(.mend(payloads), for: root.id) else { return nil }
+        } catch {
+            switch error {
+            case .unknown, .archived, .expired: return nil
+            case .unavailable(let reason): throw Problem.unavailable(reason)
+            case .unconfirmed(let reason): throw Problem(.unconfirmed, reason, id: id)
+            }
+        }
         guard case .found(let task) = await service.task(id, wait: nil) else { return json(TaskDocument(step)) }
         return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
+    }
+
+    /// Nil: no ledger has it.
+    private func held(_ id: TaskID) async throws(Problem) -> TaskSnapshot? {
+        switch await service.task(id, wait: nil) {
+        case .found(let task): return task
+        case .archived, .unknown, .expired: return nil
+        case .unavailable(let reason): throw Problem.unavailable(reason)
+        }
     }
 
     /// `GET /api/tasks/{id}/parents`

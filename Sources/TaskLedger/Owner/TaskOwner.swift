@@ -153,7 +153,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         /// Ended tasks that a workflow still needs, by workflow.
         var apart: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: tasks of the ledger.
         /// Those that it needs no more, and that were too many for one step.
-        var leaving: [SortedChunks<TaskID>] = []
+        var leaving: [SortedChunks<TaskID>] = []  // Bound: tasks of the ledger.
         /// Workflows that have failed, and whose tasks stay apart so that they can be mended. See `Mending`.
         var mendable = MendableWorkflows()
         /// Up to where these were looked at for those that were kept long enough.
