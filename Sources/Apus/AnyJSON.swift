@@ -3,6 +3,8 @@ package enum AnyJSON: Codable, Sendable {
     case null
     case bool(Bool)
     case integer(Int64)
+    /// Beyond `Int64`.
+    case unsigned(UInt64)
     case number(Double)
     case text(String)
     case array([AnyJSON])
@@ -16,6 +18,8 @@ package enum AnyJSON: Codable, Sendable {
             self = .bool(bool)
         } else if let integer = value.value(as: Int64.self) {
             self = .integer(integer)
+        } else if let unsigned = value.value(as: UInt64.self) {
+            self = .unsigned(unsigned)
         } else if let number = value.value(as: Double.self) {
             self = .number(number)
         } else if let text = value.value(as: String.self) {
@@ -33,6 +37,7 @@ package enum AnyJSON: Codable, Sendable {
         case .null: try container.encodeNil()
         case .bool(let bool): try container.encode(bool)
         case .integer(let integer): try container.encode(integer)
+        case .unsigned(let unsigned): try container.encode(unsigned)
         case .number(let number): try container.encode(number)
         case .text(let text): try container.encode(text)
         case .array(let array): try container.encode(array)

@@ -43,7 +43,8 @@ extension LeaseAnswer.Leased {
             id: task.id, taskType: task.taskType, queue: task.queue, attempt: task.attempt, token: task.token,
             deadline: .now + .seconds(task.timeout), metadata: task.metadata,
             parents: task.parents.map { Parent($0, at: cluster) }, logger: logger,
-            client: Client(cluster: cluster), checkpoint: task.checkpoint, voice: ProgressReporter(lease, at: cluster),
+            client: Client(cluster: cluster), checkpoint: task.checkpoint, awaited: task.awaited,
+            hasPagedParents: task.hasPagedParents, voice: ProgressReporter(lease, at: cluster),
             company: company, ending: ending)
         return await Trace.handling(task) { await Ending(of: task, context) }
     }

@@ -26,7 +26,7 @@ extension Client {
             task: Submission(parameters, options.filled(by: Parameters.options.ofEachFiring)))
         let answer = try await cluster.ask(
             "PUT", Schedule.path(name), try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(draft),
-            headers: Declaration.header(of: Parameters.self))
+            headers: Declaration.header(of: Declaration.types(in: parameters)))
         return try JSON.decoder().decode(Schedule.self, from: answer)
     }
 

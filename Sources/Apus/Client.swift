@@ -18,8 +18,9 @@ public struct Client: Sendable {
         _ parameters: Parameters, options: TaskOptions = TaskOptions()
     ) async throws -> TaskHandle<Parameters> {
         let body = try Submission(parameters, options.filled(by: Parameters.options).keyed()).json()
+        let headers = Declaration.header(of: Declaration.types(in: parameters))
         let answer = try await Trace.submitting(Parameters.taskType) {
-            try await cluster.ask("POST", "/api/tasks", body, headers: Declaration.header(of: Parameters.self))
+            try await cluster.ask("POST", "/api/tasks", body, headers: headers)
         }
         return TaskHandle(id: try JSONDecoder().decode(Accepted.self, from: answer).id, cluster: cluster)
     }
@@ -38,4 +39,5 @@ public struct Client: Sendable {
     }
 }
 
-private struct Accepted: Decodable { var id: String }
+/// What nodes answer to a task, a workflow or a file.
+struct Accepted: Decodable { var id: String }

@@ -7,6 +7,7 @@ enum Ending: Sendable {
     case failed(type: String, message: String, isRetryable: Bool, after: Duration?)
     /// Nobody wanted it any more, or it is to begin anew.
     case released
+    case waits(Later)
 
     /// A request has room for so much, and for what stands around it.
     private static let resultBytes = (16 << 20) - 1024
@@ -24,6 +25,8 @@ enum Ending: Sendable {
             self = .returned(output, hasTextDates: task.hasTextDates || task.kind?.hasTextDates == true)
         } catch is CancellationError where Task.isCancelled || context.isStopping {
             self = .released
+        } catch let later as Later {
+            self = .waits(later)
         } catch let error as PermanentError {
             self = .failed(type: "permanent", message: error.description, isRetryable: false, after: nil)
         } catch let error as RetryAfter {
@@ -59,6 +62,10 @@ enum Ending: Sendable {
         switch self {
         case .completed(let result): return start + Data("\"result\":".utf8) + result + Data("}".utf8)
         case .released: return start + Data("\"release\":true}".utf8)
+        case .waits(let later):
+            // Dropped: strings and numbers can always be written.
+            let text = (try? JSONEncoder().encode(WaitWish(later))) ?? Data("{}".utf8)
+            return start + Data("\"wait\":".utf8) + text + Data("}".utf8)
         case .failed(let type, let message, let isRetryable, let rest):
             let type = String(decoding: type.utf8.prefix(Self.typeBytes), as: UTF8.self)
             let error = Failure(

@@ -116,6 +116,9 @@ public struct TaskContext: Sendable {
     public let client: Client
     /// What an earlier attempt has saved: JSON; empty: nothing.
     let checkpoint: Data
+    /// What earlier attempts have waited for.
+    let awaited: [Parent.Outline]
+    let hasPagedParents: Bool
     let voice: ProgressReporter
     /// Its place among the tasks that came together, and how many those are; nil: more may come, so a chunk waits for them.
     let company: (place: Int, count: Int)?

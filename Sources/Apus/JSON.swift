@@ -66,6 +66,19 @@ extension Data {
         array.append(UInt8(ascii: "]"))
         return array
     }
+
+    /// This object of JSON with one more member.
+    ///
+    /// - Parameters:
+    ///   - name: needs no escapes.
+    ///   - value: JSON.
+    func adding(_ name: String, _ value: Data) -> Data {
+        var object = Data(dropLast())
+        object.append(contentsOf: "\(count > 2 ? "," : "")\"\(name)\":".utf8)
+        object.append(value)
+        object.append(UInt8(ascii: "}"))
+        return object
+    }
 }
 
 extension Date {

@@ -54,6 +54,8 @@ struct LeasedTask: Decodable {
     let timeout: Double
     let metadata: [String: String]
     let parents: [Parent.Outline]
+    let awaited: [Parent.Outline]
+    let hasPagedParents: Bool
     /// JSON; empty: none.
     let checkpoint: Data
     /// Fails if the payload is not what the handler takes.
@@ -68,7 +70,8 @@ struct LeasedTask: Decodable {
     typealias Call = @Sendable (TaskContext) async throws -> any Codable & Sendable
 
     private enum CodingKeys: String, CodingKey {
-        case id, queue, attempt, token, timeout, metadata, payload, checkpoint, parents
+        case id, queue, attempt, token, timeout, metadata, payload, checkpoint, parents, awaited
+        case hasPagedParents = "paged_parents"
         case taskType = "task_type"
     }
 
@@ -82,6 +85,8 @@ struct LeasedTask: Decodable {
         timeout = try container.decode(Double.self, forKey: .timeout)
         metadata = try container.decode([String: String].self, forKey: .metadata)
         parents = try container.decode([Parent.Outline].self, forKey: .parents)
+        awaited = try container.decodeIfPresent([Parent.Outline].self, forKey: .awaited) ?? []
+        hasPagedParents = try container.decodeIfPresent(Bool.self, forKey: .hasPagedParents) ?? false
         let saved = try container.decodeIfPresent(AnyJSON.self, forKey: .checkpoint)
         checkpoint = try saved.map { try JSON.encoder().encode($0) } ?? Data()
         let handlers = decoder.userInfo[LeaseAnswer.handlers] as? Handlers

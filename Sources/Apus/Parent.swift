@@ -5,6 +5,8 @@ public struct Parent: Sendable {
     public let id: String
     /// `completed`, `failed`, `cancelled`, `expired` or `lost`; nil: it had not ended when enough of the others had.
     public let status: String?
+    /// What its workflow calls it, if it is read in pages.
+    public let ref: String?
     private let known: AnyJSON?
     private let cluster: any Cluster
 
@@ -13,6 +15,20 @@ public struct Parent: Sendable {
         var id: String
         var status: String?
         var result: AnyJSON?
+        var ref: String?
+        var signal: String?
+        var error: Failure?
+        var resultBytes: Int?
+
+        enum CodingKeys: String, CodingKey {
+            case id, status, result, ref, signal, error
+            case resultBytes = "result_bytes"
+        }
+    }
+
+    struct Failure: Decodable {
+        var type: String
+        var message: String
     }
 
     private struct Ended: Decodable { var result: AnyJSON? }
@@ -20,7 +36,9 @@ public struct Parent: Sendable {
     init(_ outline: Outline, at cluster: any Cluster) {
         id = outline.id
         status = outline.status
-        known = outline.result
+        ref = outline.ref
+        // A result `null` looks like one that is left out, and would cost a request for each step of a group.
+        known = outline.result ?? (outline.resultBytes == "null".utf8.count ? .null : nil)
         self.cluster = cluster
     }
 

@@ -41,6 +41,17 @@ extension TaskOptions {
 /// somebody has misspelt by hand.
 enum Declaration {
     static func header<Parameters: TaskParameters>(of type: Parameters.Type) -> [String: String] {
-        ["Apus-Declared": StructuredField.text(type.taskType)]
+        header(of: [type.taskType])
+    }
+
+    /// The cluster's own types need none, and may have none.
+    static func header(of types: Set<String>) -> [String: String] {
+        let names = types.filter { !$0.hasPrefix("apus.") }.sorted().map(StructuredField.text)
+        return names.isEmpty ? [:] : ["Apus-Declared": names.joined(separator: ", ")]
+    }
+
+    /// The type of a task, or those in the workflow that it starts.
+    static func types<Parameters: TaskParameters>(in task: Parameters) -> Set<String> {
+        (task as? NestedWorkflow)?.types ?? [Parameters.taskType]
     }
 }

@@ -32,6 +32,15 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
 
     /// Has it end without a result. If it runs, its handler is told to stop.
     public func cancel() async throws { _ = try await cluster.ask("DELETE", "/api/tasks/\(id)") }
+
+    /// Begins a new run of a task that has failed, was cancelled, or has expired. A step takes its workflow along.
+    ///
+    /// - Parameter parameters: instead of those that it had.
+    public func retry(with parameters: Parameters? = nil) async throws {
+        let encoder = JSON.encoder(hasTextDates: Parameters.hasTextDates)
+        _ = try await cluster.ask(
+            "POST", "/api/tasks/\(id)/retry", try parameters.map { try encoder.encode(["payload": $0]) })
+    }
 }
 
 private struct TaskState: Decodable {

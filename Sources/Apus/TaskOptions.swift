@@ -33,12 +33,16 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
     public var submittedBy: String?
     /// Not started before these tasks have completed. Their results are in `TaskContext.parents`.
     public var dependsOn: [String]?
+    /// Not started before these signals have come. Their values are in `TaskContext.parents`, behind those of `dependsOn`.
+    public var signals: [String]?
     /// What becomes of it when one of those has not completed. Nil: it fails.
     public var onDependencyFailure: FailurePolicy?
     /// Told how the task has ended.
     public var callbackURL: String?
     /// Whether it may be started only once, though it is lost then if its worker is.
     public var isAtMostOnce = false
+    /// A task with the same key that has not begun takes this one in. The handle is that of the earlier task then.
+    public var unique: Unique?
 
     public enum FailurePolicy: String, Encodable, Hashable, Sendable {
         /// It fails, too: a dead letter.
@@ -54,7 +58,7 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         resultTTL: Double? = nil, idempotencyKey: String? = nil, idempotencyWindow: Double? = nil,
         orderingKey: String? = nil, fairnessKey: String? = nil, metadata: [String: String]? = nil,
         submittedBy: String? = nil, dependsOn: [String]? = nil, onDependencyFailure: FailurePolicy? = nil,
-        callbackURL: String? = nil, isAtMostOnce: Bool = false
+        callbackURL: String? = nil, isAtMostOnce: Bool = false, signals: [String]? = nil, unique: Unique? = nil
     ) {
         self.queue = queue
         self.priority = priority
@@ -76,10 +80,12 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         self.onDependencyFailure = onDependencyFailure
         self.callbackURL = callbackURL
         self.isAtMostOnce = isAtMostOnce
+        self.signals = signals
+        self.unique = unique
     }
 
     private enum CodingKeys: String, CodingKey {
-        case queue, priority, delay, timeout, retry, metadata, delivery
+        case queue, priority, delay, timeout, retry, metadata, delivery, unique
         case runAt = "run_at"
         case expiresIn = "expires_in"
         case expiresAt = "expires_at"
@@ -113,7 +119,12 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         try container.encodeIfPresent(fairnessKey, forKey: .fairnessKey)
         try container.encodeIfPresent(metadata, forKey: .metadata)
         try container.encodeIfPresent(submittedBy, forKey: .submittedBy)
-        try container.encodeIfPresent(dependsOn, forKey: .dependsOn)
+        if dependsOn != nil || signals != nil {
+            var parents = container.nestedUnkeyedContainer(forKey: .dependsOn)
+            try parents.encode(contentsOf: dependsOn ?? [])
+            try parents.encode(contentsOf: (signals ?? []).map { ["signal": $0] })
+        }
+        try container.encodeIfPresent(unique, forKey: .unique)
         try container.encodeIfPresent(onDependencyFailure, forKey: .onDependencyFailure)
         try container.encodeIfPresent(callbackURL, forKey: .callbackURL)
         if isAtMostOnce { try container.encode("at_most_once", forKey: .delivery) }
@@ -123,6 +134,7 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
     func filled(by others: TaskOptions) -> TaskOptions {
         let hasStart = delay != nil || runAt != nil
         let hasEnd = expiresIn != nil || expiresAt != nil
+        let hasParents = [dependsOn ?? others.dependsOn, signals ?? others.signals].contains { $0?.isEmpty == false }
         return TaskOptions(
             queue: queue ?? others.queue, priority: priority ?? others.priority,
             delay: hasStart ? delay : others.delay, runAt: hasStart ? runAt : others.runAt,
@@ -135,9 +147,9 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
             metadata: metadata ?? others.metadata, submittedBy: submittedBy ?? others.submittedBy,
             dependsOn: dependsOn ?? others.dependsOn,
             // Nodes refuse a policy for nothing.
-            onDependencyFailure: onDependencyFailure
-                ?? ((dependsOn ?? others.dependsOn ?? []).isEmpty ? nil : others.onDependencyFailure),
-            callbackURL: callbackURL ?? others.callbackURL, isAtMostOnce: isAtMostOnce || others.isAtMostOnce)
+            onDependencyFailure: onDependencyFailure ?? (hasParents ? others.onDependencyFailure : nil),
+            callbackURL: callbackURL ?? others.callbackURL, isAtMostOnce: isAtMostOnce || others.isAtMostOnce,
+            signals: signals ?? others.signals, unique: unique ?? others.unique)
     }
 
     /// Without what only a single task can have: each firing of a schedule is a task of its own, at its time.
@@ -145,7 +157,7 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         var options = self
         (options.delay, options.runAt, options.expiresAt) = (nil, nil, nil)
         (options.idempotencyKey, options.idempotencyWindow, options.orderingKey) = (nil, nil, nil)
-        (options.dependsOn, options.onDependencyFailure) = (nil, nil)
+        (options.dependsOn, options.signals, options.onDependencyFailure, options.unique) = (nil, nil, nil, nil)
         return options
     }
 }

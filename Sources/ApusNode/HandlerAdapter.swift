@@ -28,6 +28,7 @@ struct HandlerAdapter: TaskHandler {
         }
         var error: Failure?
         var release: Bool?
+        var wait: WaitWish?
     }
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
@@ -48,6 +49,7 @@ struct HandlerAdapter: TaskHandler {
                 retryAfter: error.rest.map { .seconds($0) })
         }
         if end.release == true { throw CancellationError() }
+        if let wait = end.wait { throw AttemptWaits(try Suspension(wait)) }
         // Byte for byte as the handler has written it.
         let start = #"{"lease":"\#(lease)","result":"#.utf8.count
         return Array(text.dropFirst(start).dropLast())
@@ -89,6 +91,21 @@ private struct AttemptCluster: Cluster {
             return try await cluster.ask(method, path, body, headers: headers, within: limit, wait: wait)
         }
         return try await once(method, path, body, headers: headers, within: limit)
+    }
+}
+
+extension Suspension {
+    fileprivate init(_ wish: WaitWish) throws {
+        func refusal(_ message: String) -> HandlerError {
+            HandlerError(type: "cannot_wait", message: message, isRetryable: false)
+        }
+        let tasks = try wish.tasks.map { text in
+            guard let id = TaskID(text) else { throw refusal("\"\(text)\" is not the id of a task") }
+            return id
+        }
+        let delay = wish.seconds.map { UInt64(exactly: ($0 * 1000).rounded(.up)) ?? .max }
+        self.init(delay: delay, tasks: tasks, signals: wish.signals, isAny: wish.any)
+        if let excess { throw refusal(excess) }
     }
 }
 

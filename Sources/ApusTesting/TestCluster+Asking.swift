@@ -20,6 +20,11 @@ extension TestCluster: Cluster {
             let submission = try JSON.decoder().decode(TestSubmission.self, from: body)
             return try JSONEncoder().encode(["id": try submit(submission)])
         case ("POST", "tasks", 2) where steps[1] == "batch": return try submitAll(body)
+        case ("POST", "tasks", 3) where steps[2] == "complete" || steps[2] == "fail":
+            return try answer(try index(of: steps[1]), isFailure: steps[2] == "fail", body)
+        case ("POST", "signals", 2): return try signal(steps[1].removingPercentEncoding ?? steps[1], body)
+        case ("POST", "files", 1): return try store(body, path)
+        case ("GET", "files", 2): return try file(steps[1])
         case ("POST", "leases", 3): return try note(body, of: steps[1])
         case ("GET", "tasks", 2):
             let index = try index(of: steps[1])
@@ -43,7 +48,7 @@ extension TestCluster: Cluster {
         }
     }
 
-    private func index(of id: String) throws -> Int {
+    func index(of id: String) throws -> Int {
         guard let index = tasks.firstIndex(where: { $0.id == id }) else {
             throw Refused(status: 404, detail: "there is no task \(id)")
         }
@@ -57,15 +62,17 @@ extension TestCluster: Cluster {
         var submission = submission
         submission.metadata.merge(Trace.headers) { own, _ in own }
         try check(submission)
-        for parent in submission.dependsOn { _ = try index(of: parent) }
-        if let key = submission.key, let known = tasks.first(where: { $0.submission.key == key }) { return known.id }
-        let task = TestTask(submission, at: time, since: start)
-        tasks.append(task)
-        return task.id
+        var task = TestTask(submission, at: time, since: start)
+        task.parents = try submission.dependsOn.map { try parent($0) }
+        if let key = submission.key, let known = keys[key] { return known }
+        let taker = try takeIn(&task)
+        if taker == nil { tasks.append(task) }
+        if let key = submission.key { keys[key] = taker ?? task.id }
+        return taker ?? task.id
     }
 
     private func check(_ submission: TestSubmission) throws {
-        guard handlers.taskTypes.contains(submission.taskType) else {
+        guard submission.isWait || handlers.taskTypes.contains(submission.taskType) else {
             throw Refused(status: 422, detail: "no handler for \"\(submission.taskType)\"")
         }
     }

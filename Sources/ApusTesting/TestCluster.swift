@@ -12,8 +12,8 @@ import Logging
 ///     #expect(await cluster.failures.isEmpty)
 ///
 /// Parameters and results are written as JSON and read again, as with a real one. Tasks run one at a time, the most urgent first. Schedules
-/// with an interval fire as time moves; with a cron expression, when the test calls `fire`. Workflows and the limits of queues are what a
-/// real cluster is for.
+/// with an interval fire as time moves; with a cron expression, when the test calls `fire`. Unique keys, approvals, signals, files and
+/// attempts that wait follow its time. Workflows and the limits of queues are what a real cluster is for.
 public actor TestCluster {
     /// An attempt that has failed.
     public struct Failure: Sendable, Hashable {
@@ -30,6 +30,11 @@ public actor TestCluster {
     private let logger: Logger
     var tasks: [TestTask] = []
     var schedules: [TestSchedule] = []
+    /// The task that each idempotency key stands for.
+    var keys: [String: String] = [:]
+    /// The task that stands for each signal, and until when its value is kept.
+    var signals: [String: (task: String, until: Duration?)] = [:]
+    var files: [String: (content: Data, until: Duration)] = [:]
     /// The date when its time began.
     let start = Date()
     /// Since the beginning.
@@ -95,11 +100,13 @@ public actor TestCluster {
         }
     }
 
-    private func parents(of task: TestTask) -> [TestTask] {
-        task.submission.dependsOn.compactMap { id in tasks.first { $0.id == id } }
+    func parents(of task: TestTask) -> [TestTask] {
+        task.parents.compactMap { id in tasks.first { $0.id == id } }
     }
 
-    private func waits(_ task: TestTask) -> Bool { parents(of: task).contains(where: \.isOpen) }
+    private func waits(_ task: TestTask) -> Bool {
+        task.isAtItsTurn || parents(of: task).contains(where: \.isOpen) || isSuspended(task) || isBehindAnother(task)
+    }
 
     /// Runs a task, and those that its handler gets together with it.
     private func run(_ index: Int) async {
@@ -132,6 +139,12 @@ public actor TestCluster {
             tasks[index].giveUp(since: failed)
             return false
         }
+        guard !tasks[index].submission.isWait else {
+            tasks[index].isAtItsTurn = true
+            tasks[index].expiry = tasks[index].expiry ?? tasks[index].submission.expiresIn.map { time + .seconds($0) }
+            return false
+        }
+        resume(index)
         tasks[index].attempt += 1
         tasks[index].status = .processing
         return true
@@ -139,7 +152,12 @@ public actor TestCluster {
 
     private func take(_ end: End) {
         guard let index = Int(end.lease), tasks[index].status == .processing else { return }
-        if let error = end.error {
+        var error = end.error
+        if let wait = end.wait {
+            error = suspend(index, wait)
+            if error == nil { return }
+        }
+        if let error {
             let task = tasks[index]
             failures.append(
                 Failure(

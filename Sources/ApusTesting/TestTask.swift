@@ -4,7 +4,7 @@ import Foundation
 /// What a client asks for, as far as it matters without a cluster.
 struct TestSubmission: Decodable {
     let taskType: String
-    let payload: AnyJSON
+    var payload: AnyJSON
     let queue: String
     let priority: Int
     let delay: Double
@@ -16,12 +16,17 @@ struct TestSubmission: Decodable {
     let retry: TaskOptions.RetryPolicy
     var metadata: [String: String]
     let key: String?
-    let dependsOn: [String]
+    /// Ids of tasks, and `{"signal": NAME}`.
+    let dependsOn: [AnyJSON]
+    let unique: TestUnique?
     /// `fail`, `run` or `cancel`.
     let onDependencyFailure: String
 
+    /// Whether a client completes it, and no handler.
+    var isWait: Bool { taskType == Approval<NoOutput>.taskType }
+
     private enum CodingKeys: String, CodingKey {
-        case payload, queue, priority, delay, timeout, retry, metadata
+        case payload, queue, priority, delay, timeout, retry, metadata, unique
         case taskType = "task_type"
         case runAt = "run_at"
         case expiresIn = "expires_in"
@@ -47,7 +52,8 @@ struct TestSubmission: Decodable {
         retry = try values.decodeIfPresent(TaskOptions.RetryPolicy.self, forKey: .retry) ?? .exponential()
         metadata = try values.decodeIfPresent([String: String].self, forKey: .metadata) ?? [:]
         key = try values.decodeIfPresent(String.self, forKey: .key)
-        dependsOn = try values.decodeIfPresent([String].self, forKey: .dependsOn) ?? []
+        dependsOn = try values.decodeIfPresent([AnyJSON].self, forKey: .dependsOn) ?? []
+        unique = try values.decodeIfPresent(TestUnique.self, forKey: .unique)
         onDependencyFailure = try values.decodeIfPresent(String.self, forKey: .onDependencyFailure) ?? "fail"
     }
 }
@@ -70,6 +76,7 @@ struct End: Decodable {
     var result: AnyJSON?
     var error: Failure?
     var release: Bool?
+    var wait: WaitWish?
 }
 
 struct TestTask {
@@ -78,9 +85,11 @@ struct TestTask {
     /// As `GET /api/tasks/{id}` shows it.
     struct Document: Encodable {
         var id: String
-        var status: Status
-        var result: AnyJSON
+        /// Nil: it had not ended when a wait for it was over.
+        var status: Status?
+        var result = AnyJSON.null
         var error: End.Failure?
+        var signal: String?
     }
 
     /// As a lease has it.
@@ -90,42 +99,59 @@ struct TestTask {
         let attempt: Int
         let timeout: Double
         let metadata: [String: String]
-        let parents: [Document]
+        let parents, awaited: [Document]
         let checkpoint: AnyJSON?
 
         private enum CodingKeys: String, CodingKey {
-            case id, queue, token, payload, attempt, timeout, metadata, parents, checkpoint
+            case id, queue, token, payload, attempt, timeout, metadata, parents, awaited, checkpoint
             case taskType = "task_type"
         }
     }
 
     let id = UUID().uuidString.lowercased()
-    let submission: TestSubmission
+    var submission: TestSubmission
     /// The schedule that it comes from.
     let schedule: String?
-    private(set) var due: Duration
-    private let expiry: Duration?
+    let submittedAt: Duration
+    var due: Duration
+    var expiry: Duration?
+    /// The ids of those that it depends on.
+    var parents: [String] = []
+    /// Its queue, type and unique key.
+    var lane: [String]?
+    /// Of one that a client completes: the tasks before it have ended.
+    var isAtItsTurn = false
+    /// What its last attempt waits for, and until when.
+    var suspension: (awaited: [Document], isAny: Bool, until: Duration?)?
+    /// What earlier attempts have waited for.
+    var awaited: [Document] = []
+    /// Attempts that ended by waiting, which uses no retry.
+    var pauses = 0
     var status = Status.pending
     var attempt = 0
     var checkpoint: AnyJSON?
     var result = AnyJSON.null
-    private var error: End.Failure?
+    var error: End.Failure?
 
     /// - Parameter start: the date at the beginning of the test cluster's time.
     init(_ submission: TestSubmission, at time: Duration, since start: Date, by schedule: String? = nil) {
         self.submission = submission
         self.schedule = schedule
+        submittedAt = time
         func moment(_ date: Date?, _ seconds: Double?) -> Duration? {
             date.map { .seconds($0.timeIntervalSince(start)) } ?? seconds.map { time + .seconds($0) }
         }
         due = max(time, moment(submission.runAt, submission.delay) ?? time)
-        expiry = moment(submission.expiresAt, submission.expiresIn)
+        // The time in which a client may answer begins when the tasks before it have ended.
+        if !submission.isWait || submission.dependsOn.isEmpty {
+            expiry = moment(submission.expiresAt, submission.expiresIn)
+        }
     }
 
-    /// When something happens to it by itself: it is due, or it expires.
+    /// When something happens to it by itself: it is due, its wait is over, or it expires.
     func moment(isWaiting: Bool) -> Duration? {
         guard status == .pending else { return nil }
-        return isWaiting ? expiry : min(due, expiry ?? due)
+        return isWaiting ? [expiry, suspension?.until].compactMap { $0 }.min() : min(due, expiry ?? due)
     }
 
     /// Ends it if it was not started in time.
@@ -140,7 +166,7 @@ struct TestTask {
         let leased = Leased(
             id: id, taskType: submission.taskType, queue: submission.queue, token: "1.1.\(attempt)",
             payload: submission.payload, attempt: attempt, timeout: submission.timeout, metadata: submission.metadata,
-            parents: parents.map(\.document), checkpoint: checkpoint)
+            parents: parents.map(\.document), awaited: awaited, checkpoint: checkpoint)
         return (try? JSONEncoder().encode(leased)) ?? Data()  // Dropped: it was read from JSON.
     }
 
@@ -155,7 +181,7 @@ struct TestTask {
     /// It rests as its policy says, without the part that is random: each run of a test is the same.
     mutating func fail(_ failure: End.Failure, at time: Duration) {
         error = failure
-        guard failure.retryable, attempt <= submission.maxRetries else {
+        guard failure.retryable, attempt - pauses <= submission.maxRetries else {
             status = .failed
             return
         }

@@ -34,7 +34,7 @@ struct Apus: AsyncParsableCommand {
                 name: "Any cluster:",
                 subcommands: [
                     Status.self, Top.self, Submit.self, Get.self, Why.self, Events.self, List.self, Cancel.self,
-                    Retry.self,
+                    Retry.self, SignalVerb.self, CompleteVerb.self, FailVerb.self, Upload.self, Download.self,
                     DeadLetters.self, Workflow.self, Schedule.self, Workers.self, Queues.self, Publish.self,
                     Subscriptions.self, KeyVerb.self, TokenVerb.self, LogLevel.self, Dismiss.self, Recover.self,
                 ]),

@@ -20,6 +20,11 @@ enum HandlerLimits {
     /// Jobs that wait for a thread of the offload pool, or have one.
     static let offloadedJobs = 256
 
+    /// `for_each`: between its tries to add one part of a group.
+    static let partPauses: [Duration] = [50, 100, 200, 400, 800, 1600, 3200, 6400].map { .milliseconds($0) }
+    /// The header that tells an endpoint what its task has waited for: half of what common servers take.
+    static let awaitedHeaderBytes = 4096
+
     /// Recipients of one email, all kinds together.
     static let recipients = 100
     static let attachments = 32

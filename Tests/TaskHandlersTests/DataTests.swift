@@ -123,7 +123,7 @@ import Testing
             "{\"input\":{\"format\":\"csv\",\"text\":\"a\\n2\\n10\\n1e999\\n\"},\"sort\":[{\"column\":\"a\"}]}",
             "\"1e999\" in row 3 is no number like the others, or too large"
         ),
-        ("{\"input\":{\"format\":\"csv\"}}", "exactly one of text, file and rows"),
+        ("{\"input\":{\"format\":\"csv\"}}", "exactly one of text, file, file_id and rows"),
         ("{\"input\":{\"text\":\"a\"}}", "payload.input.format is missing"),
         ("{\"input\":{\"format\":\"csv\",\"text\":\"a\",\"delimiter\":\"ab\"}}", "one ASCII character"),
         ("{\"input\":{\"format\":\"json\",\"text\":\"7\"}}", "row 1 is a number"),

@@ -10,6 +10,10 @@ import Testing
     private static let workflow = TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63)
     private static let parent = TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | 1)
     let work: Workspace
+    private let sizes = Sizes()
+
+    /// Of the parts in which tasks were added.
+    private final class Sizes: Sendable { let all = Mutex<[Int]>([]) }
 
     init() throws { work = try Workspace() }
 
@@ -22,6 +26,7 @@ import Testing
         let access = WorkflowAccess(id: Self.workflow, ref: "split") { tasks throws(HandlerError) in
             if let failure { throw failure }
             added.withLock { $0 += tasks }
+            sizes.all.withLock { $0.append(tasks.count) }
             return tasks.indices.map { TaskID(high: 1, low: UInt64($0)) }
         }
         let all = (0..<(result == nil ? 0 : parents)).map { number in
@@ -83,6 +88,7 @@ import Testing
             (#"{"task_type":"echo","items":[],"from":"a"}"#, nil, "together with \"items\""),
             (#"{"task_type":"echo"}"#, "{}", "is an object, expected an array"),
             (#"{"task_type":"echo","from":"a"}"#, #"{"b":[]}"#, "no member \"a\""),
+            (#"{"task_type":"echo","items":[],"group":""}"#, nil, "payload.group must have 1 to 63 bytes"),
             (#"{"task_type":"echo","item":[]}"#, nil, "did you mean \"items\""),
         ] as [(String, String?, String)])
     func otherPayloadsAreRefused(payload: String, result: String?, message: String) async throws {
@@ -91,17 +97,42 @@ import Testing
         #expect(failure?.isRetryable == false)
     }
 
+    private func items(_ count: Int, _ item: String = "1") -> String {
+        "[" + Array(repeating: item, count: count).joined(separator: ",") + "]"
+    }
+
+    @Test(
+        arguments: [
+            (999, "", nil, [999]), (1000, "", "split", [1000]), (1001, "", "split", [1000, 1]),
+            (100, #","then":"gather""#, nil, [101]), (101, #","then":"gather""#, "split", [101, 1]),
+            (2, #","group":"pages""#, "pages", [2]), (0, #","group":"pages","then":"gather""#, "pages", [1]),
+            (100_000, "", "split", Array(repeating: 1000, count: 100)),
+        ] as [(Int, String, String?, [Int])])
+    func manyAreAGroup(count: Int, rest: String, group: String?, parts: [Int]) async throws {
+        let (added, _) = try await run(#"{"task_type":"echo","items":\#(items(count))\#(rest)}"#)
+        #expect(sizes.all.withLock { $0 } == parts)
+        #expect(Set(added.prefix(count).map(\.group)).subtracting([group]).isEmpty)
+        guard let then = added.dropFirst(count).first else { return }
+        #expect(then.ref == "split-then" && then.group == nil && then.afterGroup == group)
+        #expect(then.dependsOn.count == (group == nil ? count : 0))
+    }
+
+    @Test func largeItemsMakeSmallParts() async throws {
+        let largest = quoted(String(repeating: "x", count: Limits.payloadBytes - 2))
+        _ = try await run(#"{"task_type":"echo","group":"g"}"#, after: items(4, largest))
+        #expect(sizes.all.withLock { $0 } == [3, 1])
+        let failure = await #expect(throws: HandlerError.self) {
+            try await run(#"{"task_type":"echo","group":"g"}"#, after: "[1,\"x\(largest.dropFirst())]")
+        }
+        #expect(failure?.message.hasPrefix("item 1 has 1048577 bytes") == true)
+        #expect(sizes.all.withLock { $0 } == [3, 1], "none is added")
+    }
+
     @Test func itHasLimits() async throws {
-        func items(_ count: Int) -> String { "[" + Array(repeating: "1", count: count).joined(separator: ",") + "]" }
         let many = await #expect(throws: HandlerError.self) {
-            try await run(#"{"task_type":"echo","items":\#(items(1000))}"#)
+            try await run(#"{"task_type":"echo","items":\#(items(100_001))}"#)
         }
-        #expect(many?.message.contains("1000 items") == true)
-        #expect(try await run(#"{"task_type":"echo","items":\#(items(999))}"#).added.count == 999)
-        let wide = await #expect(throws: HandlerError.self) {
-            try await run(#"{"task_type":"echo","items":\#(items(101)),"then":"gather"}"#)
-        }
-        #expect(wide?.message.contains("at most 100 tasks") == true)
+        #expect(many?.message.contains("100001 items") == true)
         let two = await #expect(throws: HandlerError.self) {
             try await run(#"{"task_type":"echo"}"#, after: "[1]", parents: 2)
         }

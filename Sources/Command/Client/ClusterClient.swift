@@ -60,10 +60,11 @@ struct ClusterClient: Sendable {
 
     /// Sends one request to one node. Throws a sentence when there is no answer within `limit`.
     static func send(
-        _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil, limit: Duration
+        _ method: HTTPRequest.Method, _ path: String, to node: String, body: [UInt8]? = nil,
+        type: String = "application/json", limit: Duration
     ) async throws -> Answer {
         do {
-            return try await exchange(method, path, with: node, body: body, limit: limit)
+            return try await exchange(method, path, with: node, body: body, type: type, limit: limit)
         } catch let silence as NoAnswer {
             throw silence.failure
         }
@@ -71,10 +72,11 @@ struct ClusterClient: Sendable {
 
     /// The same. Throws `NoAnswer`, or that it was cancelled.
     static func exchange(
-        _ method: HTTPRequest.Method, _ path: String, with node: String, body: [UInt8]? = nil, limit: Duration
+        _ method: HTTPRequest.Method, _ path: String, with node: String, body: [UInt8]? = nil,
+        type: String = "application/json", limit: Duration
     ) async throws -> Answer {
         var headers: HTTPFields = [.accept: "application/json"]
-        if body != nil { headers[.contentType] = "application/json" }
+        if body != nil { headers[.contentType] = type }
         try Credentials.current.sign(&headers, for: node)
         var question = Question(
             method, node + path, headers: headers, body: body, limit: limit, answerBytes: maximumBody)

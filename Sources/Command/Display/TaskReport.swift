@@ -39,6 +39,13 @@ struct TaskReport {
             let delivery = callback.taskID.map { ", by task \($0)\(callback.status.map { " (\($0))" } ?? "")" } ?? ""
             fields.append(("callback", callback.url + delivery))
         }
+        if let unique = task.unique {
+            fields.append(("unique", "\(unique.key), \(unique.onRepeat), requests: \(unique.requests)"))
+        }
+        for awaited in task.awaited ?? [] {
+            let name = awaited.signal.map { "signal \($0)" } ?? "task \(awaited.id)"
+            fields.append(("awaited", "\(name): \(awaited.status ?? "no end seen")"))
+        }
         if let payload = task.payload { fields.append(("payload", payload.text)) }
         if let result = task.result {
             fields.append(("result", result.text))
@@ -70,6 +77,7 @@ struct TaskReport {
         switch status {
         case "completed": .green
         case "failed", "expired": .red
+        case "paused": .yellow
         case "cancelled": .grey
         case "processing": .bold
         default: nil

@@ -20,10 +20,10 @@ extension API {
             items[place] = .refused(problem)
         }
         try await declareTypes(of: request)
-        return try await submit(items, TraceParent(of: request.headers))
+        return try await submit(items, TraceParent(of: request.headers), request.body)
     }
 
-    private func submit(_ items: [BatchParser.Item], _ trace: TraceParent?) async throws -> Response {
+    private func submit(_ items: [BatchParser.Item], _ trace: TraceParent?, _ body: [UInt8]) async throws -> Response {
         var specs: [TaskSpec] = []
         specs.reserveCapacity(items.count)
         for case .task(.spec(var spec)) in items {
@@ -31,7 +31,7 @@ extension API {
             caller?.mark(&spec)
             specs.append(spec)
         }
-        let outcomes = specs.isEmpty ? [] : await service.submit(specs)
+        let outcomes = specs.isEmpty ? [] : await submit(specs, of: body)
         guard outcomes.count == specs.count else { throw Problem(.internalError, "some tasks got no answer") }
         let document = answer(to: items, specs, outcomes)
         return json(

@@ -138,7 +138,7 @@ extension API {
         caller?.mark(&spec)
         if confined != nil, let problem = await objection(to: spec) { throw problem }
         try await declareTypes(of: request)
-        let outcomes = await service.submit([spec])
+        let outcomes = await submit([spec], of: request.body)
         guard case .accepted(let accepted) = outcomes.first else {
             guard case .refused(let refusal) = outcomes.first else {
                 throw Problem(.internalError, "the task got no answer")

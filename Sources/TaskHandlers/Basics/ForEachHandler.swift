@@ -1,6 +1,7 @@
 import ApusDigests
 import ApusPrimitives
 import ApusTaskExecution
+import ApusTaskLedger
 
 /// `for_each`: adds a task to its own workflow for each of some items, with the item as its payload.
 ///
@@ -10,6 +11,9 @@ import ApusTaskExecution
 /// a member of that name. `then` adds one more task of that type, which waits for all of them and gets their results. They are
 /// called by its own name in the workflow and their number: `split-0`, `split-1`, ... `split-then`. A long name is shortened, to leave
 /// room for that. The result is `{"added": [id, ...]}`.
+///
+/// The tasks are a group if `group` names one, or if they are too many to be without: then it is called as this step is. Fewer are
+/// none, since the first group closes the way back to nodes of 1f272f2.
 struct ForEachHandler: TaskHandler {
     let taskType = "for_each"
 
@@ -21,7 +25,8 @@ struct ForEachHandler: TaskHandler {
                 isRetryable: false)
         }
         let fields = try Fields(
-            try JSONParser.parse(attempt.payload), at: "payload", known: ["task_type", "items", "from", "then"])
+            try JSONParser.parse(attempt.payload), at: "payload",
+            known: ["task_type", "items", "from", "then", "group"])
         guard let type = try fields.string("task_type") else {
             throw fields.failure("task_type", "is missing: which tasks are to be added?")
         }
@@ -29,18 +34,56 @@ struct ForEachHandler: TaskHandler {
         var tasks = items.enumerated().map { index, item in
             ChildTask(ref: Self.ref("\(index)", of: workflow.ref), taskType: type, payload: item.bytes)
         }
-        if let then = try fields.string("then") {
-            guard tasks.count <= Limits.dependencies else {
-                throw fields.failure(
-                    "then", "can wait for at most \(Limits.dependencies) tasks, and there are \(tasks.count) items")
-            }
-            tasks.append(
-                ChildTask(
-                    ref: Self.ref("then", of: workflow.ref), taskType: then, payload: Array("null".utf8),
-                    dependsOn: Array(tasks.indices)))
+        var then = try fields.string("then").map {
+            ChildTask(ref: Self.ref("then", of: workflow.ref), taskType: $0, payload: Array("null".utf8))
         }
-        let ids = tasks.isEmpty ? [] : try await workflow.add(tasks)
+        let areMany = tasks.count >= Limits.workflowTasks || then != nil && tasks.count > Limits.dependencies
+        var ids: [TaskID] = []
+        if let group = try group(fields) ?? (areMany ? workflow.ref : nil) {
+            // Before any is added: the parts that came first would run.
+            if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
+                throw HandlerError.invalidPayload(
+                    "item \(place) has \(tasks[place].payload.count) bytes, a payload may have \(Limits.payloadBytes)")
+            }
+            for place in tasks.indices { tasks[place].group = group }
+            for part in tasks.parts(within: Self.part, cost: { $0.payload.count + Self.taskBytes }) {
+                ids += try await add(Array(part), to: workflow)
+                attempt.progress(Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
+            }
+            // It comes last, or it would find a group that has ended and is not whole.
+            then?.afterGroup = group
+            if let then { ids += try await add([then], to: workflow) }
+        } else {
+            then?.dependsOn = Array(tasks.indices)
+            if let then { tasks.append(then) }
+            if !tasks.isEmpty { ids = try await workflow.add(tasks) }
+        }
         return JSONValue.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
+    }
+
+    private static let part = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)
+    /// More than a task takes beside its payload, with its names and keys.
+    private static let taskBytes = 2048
+
+    /// The owner may still be busy with the parts before. That should cost no retry.
+    private func add(_ part: [ChildTask], to workflow: WorkflowAccess) async throws -> [TaskID] {
+        for pause in HandlerLimits.partPauses {
+            do throws(HandlerError) {
+                return try await workflow.add(part)
+            } catch {
+                guard error.isRetryable else { throw error }
+            }
+            try await Task.sleep(for: pause)
+        }
+        return try await workflow.add(part)
+    }
+
+    private func group(_ fields: Fields) throws(HandlerError) -> String? {
+        guard let name = try fields.string("group") else { return nil }
+        guard (1...Limits.nameBytes).contains(name.utf8.count) else {
+            throw fields.failure("group", "must have 1 to \(Limits.nameBytes) bytes, has \(name.utf8.count)")
+        }
+        return name
     }
 
     /// Two long names that begin alike are told apart by a digest: the same step always gives the same refs.
@@ -79,9 +122,10 @@ struct ForEachHandler: TaskHandler {
         guard case .array(let items) = value else {
             throw .invalidPayload("\(place) is \(value.kind), expected an array")
         }
-        guard items.count < Limits.workflowTasks else {
+        guard items.count <= Limits.groupedSteps else {
             throw .invalidPayload(
-                "\(place) has \(items.count) items; a workflow has at most \(Limits.workflowTasks) tasks in all")
+                "\(place) has \(items.count) items; the groups of a workflow have at most \(Limits.groupedSteps) tasks in all"
+            )
         }
         return items
     }

@@ -1,26 +1,50 @@
 import ApusPrimitives
 import ApusTaskExecution
+import ApusTaskLedger
 
 /// `gather`: what became of the tasks that this one waited for, as a JSON object `{"parents":[{"id","status","result"}]}` in
 /// the order of `depends_on`. `result` is null where there is none.
+///
+/// Parents that come in pages, as the steps of a group do, are in the order of their ids. Each has its `ref` as well.
 struct GatherHandler: TaskHandler {
     let taskType = "gather"
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         var json = Array(#"{"parents":["#.utf8)
-        for (index, parent) in attempt.parents.enumerated() {
-            if index > 0 { json.append(UInt8(ascii: ",")) }
-            let result = try await attempt.result(of: parent)
-            json += Array(#"{"id":"\#(parent.id)","status":"\#(parent.status ?? "open")","result":"#.utf8)
-            json += result ?? Array("null".utf8)
-            json.append(UInt8(ascii: "}"))
-            guard json.count <= Limits.resultBytes else {
-                throw HandlerError(
-                    type: "result_too_large",
-                    message: "the results of its parents have more than the \(Limits.resultBytes) bytes of a result",
-                    isRetryable: false)
-            }
+        guard attempt.spec.hasPagedParents else {
+            for parent in attempt.parents { try await append(parent, of: attempt, to: &json) }
+            return json + Array("]}".utf8)
         }
+        var cursor: TaskID?
+        repeat {
+            try Task.checkCancellation()
+            let page = try await attempt.reachedCluster().parents(of: attempt.id, after: cursor)
+            for step in page.parents {
+                let parent = ParentTask(
+                    id: step.id, status: step.outcome?.end.name, result: step.outcome?.result,
+                    resultBytes: Int(step.outcome?.resultBytes ?? 0))
+                try await append(parent, called: step.ref, of: attempt, to: &json)
+            }
+            cursor = page.next
+        } while cursor != nil
         return json + Array("]}".utf8)
+    }
+
+    private func append(
+        _ parent: ParentTask, called ref: String? = nil, of attempt: TaskAttempt, to json: inout [UInt8]
+    ) async throws {
+        if json.last != UInt8(ascii: "[") { json.append(UInt8(ascii: ",")) }
+        let result = try await attempt.result(of: parent)
+        json += #"{"id":"\#(parent.id)","#.utf8
+        if let ref { json += Array(#""ref":"#.utf8) + JSONValue.string(ref).bytes + [UInt8(ascii: ",")] }
+        json += #""status":"\#(parent.status ?? "open")","result":"#.utf8
+        json += result ?? Array("null".utf8)
+        json.append(UInt8(ascii: "}"))
+        guard json.count <= Limits.resultBytes else {
+            throw HandlerError(
+                type: "result_too_large",
+                message: "the results of its parents have more than the \(Limits.resultBytes) bytes of a result",
+                isRetryable: false)
+        }
     }
 }

@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusTaskExecution
 
 /// `data`: a query on one table.
@@ -8,8 +9,8 @@ import ApusTaskExecution
 ///      "aggregate": [{"op": "mean", "column": "length", "as": "mean_length"}, {"op": "count"}],
 ///      "sort": [{"column": "mean_length", "descending": true}], "limit": 10, "select": ["species", "mean_length"]}
 ///
-/// - `input`: `format` `csv` or `json`, with the content in `text` or in `file` (a path under the work folder), or JSON
-///   objects in `rows`. CSV takes `delimiter`, `header` (false: the first record is data) and `columns` (names that
+/// - `input`: `format` `csv` or `json`, with the content in `text`, `file` (a path under the work folder) or `file_id`
+///   (a file of the cluster); or JSON objects in `rows`. CSV takes `delimiter`, `header` (false: the first record is data) and `columns` (names that
 ///   replace the header's). See `CSVParser` and `Table` for what a field becomes.
 /// - `filter`: all of them must hold; see `Filter`. `aggregate`: see `Aggregate`. The order of steps: see
 ///   `DataPipeline`.
@@ -19,11 +20,11 @@ struct DataHandler: TaskHandler {
     let taskType = "data"
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        try await OffloadPool.shared.run { flag in
-            let query = try DataQuery(try JSONParser.parse(attempt.payload))
-            return try DataPipeline(
-                query: query, folder: WorkFolder(attempt.workDirectory), flag: flag
-            ).run()
+        let query = try await OffloadPool.shared.run { _ in try DataQuery(try JSONParser.parse(attempt.payload)) }
+        var stored: [UInt8] = []
+        if let id = query.storedFile { stored = try await attempt.reachedCluster().file(id).bytes }
+        return try await OffloadPool.shared.run { [stored] flag in
+            try DataPipeline(query: query, folder: WorkFolder(attempt.workDirectory), flag: flag, stored: stored).run()
         }
     }
 }

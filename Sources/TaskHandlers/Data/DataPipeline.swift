@@ -9,6 +9,8 @@ struct DataPipeline {
     let query: DataQuery
     let folder: WorkFolder
     let flag: CancellationFlag
+    /// The content of `DataQuery.storedFile`.
+    var stored: [UInt8] = []
 
     /// `{"columns": [...], "rows": [{...}], "input_rows": n}`
     func run() throws -> [UInt8] {
@@ -38,6 +40,7 @@ struct DataPipeline {
     private func content(_ content: DataQuery.Content) throws -> TextInput.Content {
         switch content {
         case .text(let bytes): .bytes(bytes)
+        case .stored: .bytes(stored)
         case .file(let name): .file(try folder.open(name, at: "payload.input.file"))
         }
     }

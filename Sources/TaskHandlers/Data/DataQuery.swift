@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusTaskExecution
 
 /// The payload of `data`, decoded. See `DataHandler` for what it means.
@@ -13,6 +14,8 @@ struct DataQuery: Sendable {
         case text([UInt8])
         /// A path under the work folder.
         case file(String)
+        /// A file of the cluster.
+        case stored(TaskID)
     }
 
     struct SortKey: Sendable {
@@ -27,6 +30,14 @@ struct DataQuery: Sendable {
     var sort: [SortKey]
     var limit: Int?
     var select: [String]
+
+    /// The file of the cluster that it reads, if it reads one.
+    var storedFile: TaskID? {
+        switch source {
+        case .csv(_, .stored(let id)), .json(.stored(let id), _): id
+        case .csv, .json, .rows: nil
+        }
+    }
 
     /// Names of the input's columns that matter; nil: all do.
     var wanted: Set<String>? {
@@ -75,12 +86,12 @@ struct DataQuery: Sendable {
     private static func source(_ value: JSONValue) throws(HandlerError) -> Source {
         let fields = try Fields(
             value, at: "payload.input",
-            known: ["format", "text", "file", "rows", "encoding"] + csvOptions)
+            known: ["format", "text", "file", "file_id", "rows", "encoding"] + csvOptions)
         let format = try fields.choice("format", InputFormat.self)
-        let given = ["text", "file", "rows"].filter { fields.value($0) != nil }
+        let given = ["text", "file", "file_id", "rows"].filter { fields.value($0) != nil }
         guard given.count == 1 else {
             throw .invalidPayload(
-                "payload.input must have exactly one of text, file and rows; it has \(given.count)")
+                "payload.input must have exactly one of text, file, file_id and rows; it has \(given.count)")
         }
         if let rows = fields.value("rows") {
             guard format != .csv, case .array(let elements) = rows else {
@@ -92,6 +103,8 @@ struct DataQuery: Sendable {
         let content: Content =
             if let text = try fields.string("text") {
                 .text(Array(text.utf8))
+            } else if let id = try fields.fileID() {
+                .stored(id)
             } else {
                 .file(try fields.required("file", try fields.string("file")))
             }

@@ -11,6 +11,7 @@ import ApusTaskExecution
 /// - `to`, `cc`, `bcc`, `reply_to`: one address or an array of them; see `Mailbox`. One recipient of any kind is
 ///   needed.
 /// - `from`: `apus@localhost` unless said. `subject`, `text` (or `body`), `html`: any text, or absent.
+/// - `attachments`: one may have the `file_id` of a file of the cluster, whose name and type count unless others are said.
 /// - `headers`: an object of further headers, such as `X-Campaign`. With a mail server a value may be `{"secret": NAME}`.
 ///
 /// The file is what a mail server's pickup folder takes: the program that delivers it reads the recipients from its headers and
@@ -26,10 +27,12 @@ struct EmailHandler: TaskHandler {
     var secrets: SecretFolder?
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        guard let server else { return try await store(attempt) }
+        let json = try await OffloadPool.shared.run { _ in try JSONParser.parse(attempt.payload) }
+        let files = try await files(of: json, attempt)
+        guard let server else { return try await store(json, files, attempt) }
         let (payload, id, message, mask) = try await OffloadPool.shared.run { [secrets] _ in
             var named = AttemptSecrets(secrets, for: attempt)
-            let payload = try EmailPayload(try JSONParser.parse(attempt.payload)) { value, place throws(HandlerError) in
+            let payload = try EmailPayload(json, files: files) { value, place throws(HandlerError) in
                 try named.text(of: value, at: place, to: .email)
             }
             var shown = payload
@@ -45,6 +48,23 @@ struct EmailHandler: TaskHandler {
         ]).bytes
     }
 
+    /// No more of them are fetched than a message has room for.
+    private func files(of payload: JSONValue, _ attempt: TaskAttempt) async throws -> [TaskID: StoredFile] {
+        var files: [TaskID: StoredFile] = [:]
+        var bytes = 0
+        for id in EmailPayload.storedFiles(of: payload) {
+            if files[id] == nil { files[id] = try await attempt.reachedCluster().file(id) }
+            bytes += files[id]?.bytes.count ?? 0
+            guard bytes <= HandlerLimits.messageBytes else {
+                throw HandlerError(
+                    type: "too_large",
+                    message: "the attached files have more than the \(HandlerLimits.messageBytes) bytes of a message",
+                    isRetryable: false)
+            }
+        }
+        return files
+    }
+
     private static func checked(_ message: [UInt8]) throws(HandlerError) -> [UInt8] {
         guard message.count <= HandlerLimits.messageBytes else {
             throw HandlerError(
@@ -55,9 +75,10 @@ struct EmailHandler: TaskHandler {
         return message
     }
 
-    private func store(_ attempt: TaskAttempt) async throws -> [UInt8] {
+    private func store(_ json: JSONValue, _ files: [TaskID: StoredFile], _ attempt: TaskAttempt) async throws -> [UInt8]
+    {
         try await OffloadPool.shared.run { flag in
-            let payload = try EmailPayload(try JSONParser.parse(attempt.payload)) { _, place throws(HandlerError) in
+            let payload = try EmailPayload(json, files: files) { _, place throws(HandlerError) in
                 throw HandlerError(
                     type: "no_mail_server",
                     message:

@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusTaskExecution
 import Foundation
 
@@ -29,7 +30,8 @@ struct EmailPayload: Sendable {
     /// What a header's value stands for that names a secret, by the value and its place.
     typealias Reveal = (JSONValue, String) throws(HandlerError) -> String
 
-    init(_ payload: JSONValue, reveal: Reveal) throws(HandlerError) {
+    /// - Parameter files: those that `storedFiles` has named.
+    init(_ payload: JSONValue, files: [TaskID: StoredFile], reveal: Reveal) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
             known: [
@@ -54,7 +56,7 @@ struct EmailPayload: Sendable {
         html = try fields.string("html")
         attachments = []
         for (index, value) in try fields.array("attachments", upTo: HandlerLimits.attachments).enumerated() {
-            attachments.append(try Self.attachment(value, at: "payload.attachments[\(index)]"))
+            attachments.append(try Self.attachment(value, files, at: "payload.attachments[\(index)]"))
         }
         headers = try Self.headers(fields, reveal)
     }
@@ -78,9 +80,25 @@ struct EmailPayload: Sendable {
         }
     }
 
-    private static func attachment(_ value: JSONValue, at place: String) throws(HandlerError) -> Attachment {
-        let fields = try Fields(value, at: place, known: ["filename", "content_type", "content_base64"])
-        let filename = try fields.required("filename", try fields.string("filename"))
+    /// The files of the cluster that a payload attaches. What is wrong with it is told when it is read.
+    static func storedFiles(of payload: JSONValue) -> [TaskID] {
+        func member(_ name: String, of value: JSONValue) -> JSONValue? {
+            guard case .object(let members) = value else { return nil }
+            return members.first { $0.name == name }?.value
+        }
+        guard case .array(let attachments)? = member("attachments", of: payload) else { return [] }
+        return attachments.prefix(HandlerLimits.attachments).compactMap { attachment in
+            guard case .string(let text)? = member("file_id", of: attachment) else { return nil }
+            return TaskID(text)
+        }
+    }
+
+    private static func attachment(
+        _ value: JSONValue, _ files: [TaskID: StoredFile], at place: String
+    ) throws(HandlerError) -> Attachment {
+        let fields = try Fields(value, at: place, known: ["filename", "content_type", "content_base64", "file_id"])
+        let file = try fields.fileID().flatMap { files[$0] }
+        let filename = try fields.required("filename", try fields.string("filename") ?? file?.name)
         try check(filename, "\(place).filename")
         guard (1...HandlerLimits.displayNameBytes).contains(filename.utf8.count), filename != ".", filename != "..",
             !filename.contains("/"), !filename.contains("\\")
@@ -88,22 +106,35 @@ struct EmailPayload: Sendable {
             throw fields.failure(
                 "filename", "must have 1 to \(HandlerLimits.displayNameBytes) bytes, and neither / nor \\")
         }
-        let contentType = try fields.string("content_type")?.lowercased() ?? "application/octet-stream"
-        let parts = contentType.split(separator: "/", omittingEmptySubsequences: false)
-        let isToken = { (part: Substring) in
-            !part.isEmpty && part.utf8.count <= 63
-                && part.utf8.allSatisfy { Mailbox.isAtomCharacter($0) || $0 == UInt8(ascii: ".") }
-        }
-        guard parts.count == 2, parts.allSatisfy(isToken), parts[0] != "multipart", parts[0] != "message" else {
+        // The type of a file may have parameters, or be one that no single part can have.
+        let own = file.map { $0.contentType.prefix { $0 != ";" && $0 != " " }.lowercased() }
+        let fallback = own.flatMap { isOfOnePart($0) ? $0 : nil } ?? "application/octet-stream"
+        let contentType = try fields.string("content_type")?.lowercased() ?? fallback
+        guard isOfOnePart(contentType) else {
             throw fields.failure(
                 "content_type",
                 "is \"\(contentType.prefix(100))\", expected type/subtype of a single part, such as image/png")
+        }
+        if let file {
+            guard fields.value("content_base64") == nil else {
+                throw fields.failure("file_id", "cannot be given together with \"content_base64\"")
+            }
+            return Attachment(filename: filename, contentType: contentType, content: file.bytes)
         }
         let base64 = try fields.required("content_base64", try fields.string("content_base64"))
         guard let content = Data(base64Encoded: base64) else {
             throw fields.failure("content_base64", "is not base64 (RFC 4648, padded, without line ends)")
         }
         return Attachment(filename: filename, contentType: contentType, content: Array(content))
+    }
+
+    private static func isOfOnePart(_ contentType: String) -> Bool {
+        let parts = contentType.split(separator: "/", omittingEmptySubsequences: false)
+        let isToken = { (part: Substring) in
+            !part.isEmpty && part.utf8.count <= 63
+                && part.utf8.allSatisfy { Mailbox.isAtomCharacter($0) || $0 == UInt8(ascii: ".") }
+        }
+        return parts.count == 2 && parts.allSatisfy(isToken) && parts[0] != "multipart" && parts[0] != "message"
     }
 
     private static func headers(_ fields: Fields, _ reveal: Reveal) throws(HandlerError) -> [Header] {

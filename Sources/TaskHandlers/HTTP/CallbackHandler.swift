@@ -58,6 +58,7 @@ extension HTTPField.Name {
     static let webhookSignature = constant("webhook-signature")
     static let taskType = constant("Apus-Task-Type")
     static let taskLease = constant("Apus-Lease")
+    static let awaited = constant("Apus-Awaited")
     static let idempotencyKey = constant("Idempotency-Key")
     static let fencingToken = constant("Apus-Fencing-Token")
     static let traceParent = constant("traceparent")

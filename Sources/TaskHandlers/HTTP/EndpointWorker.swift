@@ -9,7 +9,7 @@ public import Logging
 
 /// Runs the tasks whose type has an endpoint: a worker inside of a node, which posts them there. Each node has one.
 ///
-/// POST of the payload, signed as callbacks are, with the task's id as `Idempotency-Key` and `webhook-id`.
+/// POST of the payload, signed as callbacks are, with the task's id as `Idempotency-Key` and `webhook-id`. See also `AwaitedHeader`.
 ///
 /// | the answer | the attempt |
 /// | --- | --- |
@@ -149,6 +149,7 @@ public actor EndpointWorker {
             .idempotencyKey: id, .fencingToken: "\(token)", .taskType: task.spec.type, .taskLease: "\(task.lease)",
         ]
         if let trace = task.spec.labels["traceparent"] { headers[.traceParent] = trace }
+        headers[.awaited] = AwaitedHeader.text(of: task.awaited)
         let limit = Duration.milliseconds(Int64(task.spec.timeout))
         let answer = try await client.exchange(.post, address, headers, task.spec.payload, within: limit)
         switch answer.status {

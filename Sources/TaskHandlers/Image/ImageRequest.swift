@@ -21,12 +21,15 @@ struct ImageRequest: Sendable {
     enum Destination: String, CaseIterable, Sendable {
         case file
         case base64
+        case stored = "file_id"
     }
 
     enum Input: Sendable {
         case bytes([UInt8])
         /// A path under the work folder.
         case file(String)
+        /// A file of the cluster.
+        case stored(TaskID)
     }
 
     var operation: Operation
@@ -35,17 +38,23 @@ struct ImageRequest: Sendable {
     var format: Format
     var quality: Int
     var destination: Destination
+    /// Seconds for which the cluster keeps the image.
+    var storedFor: Int
 
     init(_ payload: JSONValue) throws(HandlerError) {
         let fields = try Fields(
             payload, at: "payload",
-            known: ["operation", "input", "width", "height", "fit", "format", "quality", "output"])
+            known: ["operation", "input", "width", "height", "fit", "format", "quality", "output", "file_ttl"])
         operation = try fields.required("operation", try fields.choice("operation", Operation.self))
         input = try Self.input(try fields.required("input", fields.value("input")))
         format = try fields.choice("format", Format.self) ?? .jpeg
         quality = try fields.integer("quality", in: 1...100) ?? 80
         if fields.value("quality") != nil, format == .png { throw fields.failure("quality", "has no meaning for png") }
         destination = try fields.choice("output", Destination.self) ?? .file
+        storedFor = try fields.integer("file_ttl", in: 1...Limits.horizonSeconds) ?? 86_400
+        if fields.value("file_ttl") != nil, destination != .stored {
+            throw fields.failure("file_ttl", "is for \"output\": \"file_id\" only")
+        }
 
         let width = try fields.integer("width", in: 1...HandlerLimits.outputSide)
         let height = try fields.integer("height", in: 1...HandlerLimits.outputSide)
@@ -69,16 +78,17 @@ struct ImageRequest: Sendable {
     }
 
     private static func input(_ value: JSONValue) throws(HandlerError) -> Input {
-        let fields = try Fields(value, at: "payload.input", known: ["base64", "file"])
-        switch (try fields.string("base64"), try fields.string("file")) {
-        case (let text?, nil):
+        let fields = try Fields(value, at: "payload.input", known: ["base64", "file", "file_id"])
+        switch (try fields.string("base64"), try fields.string("file"), try fields.fileID()) {
+        case (let text?, nil, nil):
             guard let data = Data(base64Encoded: text), !data.isEmpty else {
                 throw fields.failure("base64", "is not base64 (RFC 4648, padded, without line ends), or is empty")
             }
             return .bytes(Array(data))
-        case (nil, let name?): return .file(name)
-        case (nil, nil), (.some, .some):
-            throw .invalidPayload("payload.input must have exactly one of \"base64\" and \"file\"")
+        case (nil, let name?, nil): return .file(name)
+        case (nil, nil, let id?): return .stored(id)
+        default:
+            throw .invalidPayload("payload.input must have exactly one of \"base64\", \"file\" and \"file_id\"")
         }
     }
 }

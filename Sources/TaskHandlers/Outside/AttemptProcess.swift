@@ -1,7 +1,6 @@
 import ApusPrimitives
 public import ApusTaskExecution
 import Foundation
-import Synchronization
 
 /// The other side of `OutsideHandler`: a process that runs one attempt and ends.
 public enum AttemptProcess {
@@ -15,7 +14,7 @@ public enum AttemptProcess {
     }
 
     static func answer(to bytes: [UInt8], _ handlers: [any TaskHandler]) async -> OutsideAnswer {
-        let asked = Mutex<[ChildTask]?>(nil)
+        var asked: OutsideCluster?
         do {
             let attempt = try OutsideAttempt(bytes)
             guard let handler = handlers.first(where: { $0.taskType == attempt.spec.type }) else {
@@ -23,23 +22,21 @@ public enum AttemptProcess {
                     type: "unknown_task_type", message: "this node has no handler for \(attempt.spec.type)",
                     isRetryable: true)
             }
-            let answers = Mutex(attempt.added[...])
+            let cluster = OutsideCluster(answers: attempt.answers)
+            asked = cluster
             let workflow = attempt.workflow.map { workflow in
                 WorkflowAccess(id: workflow.id, ref: workflow.ref) { tasks throws(HandlerError) in
-                    if let ids = answers.withLock({ $0.popFirst() }) { return ids }
-                    asked.withLock { $0 = $0 ?? tasks }
-                    throw HandlerError(
-                        type: "asked", message: "the attempt begins again with the answer", isRetryable: true)
+                    try cluster.add(tasks)
                 }
             }
-            let result = try await handler.run(
-                TaskAttempt(
-                    id: attempt.id, spec: attempt.spec, token: attempt.token, deadline: attempt.deadline,
-                    workDirectory: attempt.workDirectory, node: attempt.node, parents: attempt.parents,
-                    workflow: workflow, checkpoint: attempt.checkpoint))
-            return .result(result)
+            var own = TaskAttempt(
+                id: attempt.id, spec: attempt.spec, token: attempt.token, deadline: attempt.deadline,
+                workDirectory: attempt.workDirectory, node: attempt.node, parents: attempt.parents, workflow: workflow,
+                checkpoint: attempt.checkpoint, fetch: { cluster.result(of: $0) })
+            own.cluster = cluster
+            return .result(try await handler.run(own))
         } catch {
-            if let tasks = asked.withLock({ $0 }) { return .adds(tasks) }
+            if let question = asked?.openQuestion { return .asks(question) }
             return .failure(
                 error as? HandlerError
                     ?? HandlerError(type: "handler_error", message: "\(error)", isRetryable: true))

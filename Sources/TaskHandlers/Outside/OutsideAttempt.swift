@@ -14,8 +14,8 @@ struct OutsideAttempt: Sendable {
     var parents: [ParentTask]
     var workflow: (id: TaskID, ref: String)?
     var checkpoint: [UInt8]
-    /// What `WorkflowAccess.add` has returned, call by call.
-    var added: [[TaskID]] = []
+    /// What the cluster has answered to its questions, in their order.
+    var answers: [[UInt8]] = []
 
     /// Fetches the results that were too large to be handed on: the other process can ask nobody.
     init(_ attempt: TaskAttempt) async throws {
@@ -59,7 +59,7 @@ struct OutsideAttempt: Sendable {
             writer.string(workflow.ref)
         }
         writer.byteString(checkpoint)
-        writer.array(added) { writer, ids in writer.array(ids) { $0.taskID($1) } }
+        writer.array(answers) { $0.byteString($1) }
         return writer.bytes
     }
 
@@ -85,8 +85,8 @@ struct OutsideAttempt: Sendable {
             (id: try reader.taskID(), ref: try reader.string(upTo: .max, "name"))
         }
         checkpoint = try reader.byteString(upTo: .max, "checkpoint")
-        added = try reader.array(upTo: .max, "answers") { reader throws(WireError) in
-            try reader.array(upTo: .max, "tasks") { reader throws(WireError) in try reader.taskID() }
+        answers = try reader.array(upTo: .max, "answers") { reader throws(WireError) in
+            try reader.byteString(upTo: .max, "answer")
         }
     }
 }
@@ -95,21 +95,21 @@ struct OutsideAttempt: Sendable {
 enum OutsideAnswer: Sendable {
     case result([UInt8])
     case failure(HandlerError)
-    /// It has asked for these, and cannot go on before it has their ids.
-    case adds([ChildTask])
+    /// It cannot go on without the answer.
+    case asks(OutsideQuestion)
 
     /// With which the process ends.
     enum Kind: Int32 {
         case result = 0
         case failure = 70
-        case adds = 71
+        case asks = 71
     }
 
     var kind: Kind {
         switch self {
         case .result: .result
         case .failure: .failure
-        case .adds: .adds
+        case .asks: .asks
         }
     }
 
@@ -122,13 +122,7 @@ enum OutsideAnswer: Sendable {
             writer.string(error.message)
             writer.bool(error.isRetryable)
             writer.optional(error.retryAfter) { $0.duration($1) }
-        case .adds(let tasks):
-            writer.array(tasks) { writer, task in
-                writer.string(task.ref)
-                writer.string(task.taskType)
-                writer.byteString(task.payload)
-                writer.array(task.dependsOn) { $0.varint(UInt64($1)) }
-            }
+        case .asks(let question): question.write(to: &writer)
         }
         return writer.bytes
     }
@@ -143,16 +137,7 @@ enum OutsideAnswer: Sendable {
                     type: try reader.string(upTo: .max, "type"), message: try reader.string(upTo: .max, "message"),
                     isRetryable: try reader.bool(),
                     retryAfter: try reader.optional { reader throws(WireError) in try reader.duration() }))
-        case .adds:
-            self = .adds(
-                try reader.array(upTo: .max, "tasks") { reader throws(WireError) in
-                    ChildTask(
-                        ref: try reader.string(upTo: .max, "name"), taskType: try reader.string(upTo: .max, "type"),
-                        payload: try reader.byteString(upTo: .max, "payload"),
-                        dependsOn: try reader.array(upTo: .max, "places") { reader throws(WireError) in
-                            Int(try reader.varint32("place"))
-                        })
-                })
+        case .asks: self = .asks(try OutsideQuestion(&reader))
         }
     }
 }

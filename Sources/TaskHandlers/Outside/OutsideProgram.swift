@@ -39,10 +39,8 @@ struct OutsideHandler: TaskHandler {
             switch try OutsideAnswer(end) {
             case .result(let result): return result
             case .failure(let error): throw error
-            case .adds(let tasks):
-                // Its process cannot ask the cluster: it begins again with the answer.
-                guard let workflow = attempt.workflow else { throw OutsideAnswer.nonsense }
-                message.added.append(try await workflow.add(tasks))
+            // Its process cannot ask the cluster: it begins again with the answer.
+            case .asks(let question): message.answers.append(try await question.answer(for: attempt))
             }
         }
     }

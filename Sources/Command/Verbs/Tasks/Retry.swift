@@ -9,6 +9,9 @@ struct Retry: AsyncParsableCommand {
     @Argument(help: "The task's id.")
     var id: String
 
+    @Option(help: ArgumentHelp("Instead of the payload that it had.", valueName: "json"))
+    var payload: String?
+
     @Flag(help: "Prints the answer of `POST /api/tasks/ID/retry` as it is.")
     var json = false
 
@@ -16,7 +19,9 @@ struct Retry: AsyncParsableCommand {
 
     func run() async throws {
         let id = try taskID(id)
-        let (task, answer) = try await client.client().ask(.post, "/api/tasks/\(id)/retry", as: TaskDocument.self)
+        let body = try payload.map { jsonObject([("payload", try givenJSON($0, as: "the payload"))]) }
+        let (task, answer) = try await client.client().ask(
+            .post, "/api/tasks/\(id)/retry", body: body, as: TaskDocument.self)
         if json { return say(String(decoding: answer.body, as: UTF8.self)) }
         say("\(id): run \(task.run) has begun, it is \(task.status) now\(task.node.map { ", owner \($0)" } ?? "")")
     }

@@ -22,6 +22,15 @@ struct Submit: AsyncParsableCommand {
     @Option(help: "Seconds until it may start.")
     var delay: Double?
 
+    @Option(
+        help: ArgumentHelp(
+            "A task with this key that has not begun takes it in. {{payload.NAME}} stands for that value.",
+            valueName: "key"))
+    var unique: String?
+
+    @Option(help: ArgumentHelp("With --unique: keep, replace or append. (default: keep)", valueName: "how"))
+    var onRepeat: String?
+
     @Option(help: "How many of it.")
     var count = 1
 
@@ -46,13 +55,24 @@ struct Submit: AsyncParsableCommand {
         var task = try options.task(type, payload: payload)
         task.delay = delay
         if count == 1 {
-            try await submitOne(task, client)
+            try await submitOne(try body(of: task), client)
         } else {
-            try await submitMany(task, client)
+            try await submitMany(try body(of: task), client)
         }
     }
 
-    private func submitOne(_ task: SubmissionDocument, _ client: ClusterClient) async throws {
+    private func body(of task: SubmissionDocument) throws -> RawJSON {
+        let body = JSONWriter.bytes(of: task)
+        guard let unique else {
+            if onRepeat != nil { throw ValidationError("--on-repeat needs --unique KEY.") }
+            return RawJSON(body)
+        }
+        let fields = [("key", unique), ("on_repeat", onRepeat ?? "keep")].map { ($0, JSONWriter.bytes(of: $1)) }
+        let member = jsonObject([("unique", jsonObject(fields))])
+        return RawJSON(Array(body.dropLast()) + Array(",".utf8) + member.dropFirst())
+    }
+
+    private func submitOne(_ task: RawJSON, _ client: ClusterClient) async throws {
         let (accepted, answer) = try await client.ask(
             .post, "/api/tasks", body: JSONWriter.bytes(of: task), limit: .seconds(30), as: AcceptedDocument.self)
         if json {
@@ -60,6 +80,7 @@ struct Submit: AsyncParsableCommand {
         } else {
             let holders = accepted.durability.holders.joined(separator: ", ")
             say("\(accepted.id)  \(accepted.status) at \(accepted.node); \(accepted.durability.level): \(holders)")
+            if accepted.isTakenIn == true { say("this task was there before, and has taken the request in") }
         }
         guard wait else { return }
         let (document, body) = try await client.outcome(of: accepted.id)
@@ -70,7 +91,7 @@ struct Submit: AsyncParsableCommand {
         if document.status != "completed" { throw ExitCode(1) }
     }
 
-    private func submitMany(_ task: SubmissionDocument, _ client: ClusterClient) async throws {
+    private func submitMany(_ task: RawJSON, _ client: ClusterClient) async throws {
         let begin = ContinuousClock.now
         let progress = Progress()
         var ids: [TaskID] = []

@@ -1,0 +1,85 @@
+import Apus
+import Foundation
+
+/// The member `unique` of a submission.
+struct TestUnique: Decodable {
+    let key: String
+    let onRepeat: String
+    let until: AnyJSON?
+    let atMost: Double?
+    let size: Int?
+    let align: Double?
+
+    private enum CodingKeys: String, CodingKey {
+        case key, until, size, align
+        case onRepeat = "on_repeat"
+        case atMost = "at_most"
+    }
+
+    /// Its key, with the values of the payload that it names.
+    func key(of payload: AnyJSON) throws -> String {
+        try key.replacing(/\{\{\s*([^{}\s]+)\s*\}\}/) { match in
+            var value: AnyJSON? = .object(["payload": payload])
+            for step in match.1.split(separator: ".") {
+                switch value {
+                case .object(let members): value = members[String(step)]
+                case .array(let elements):
+                    value = Int(step).flatMap { elements.indices.contains($0) ? elements[$0] : nil }
+                default: value = nil
+                }
+            }
+            guard let value else {
+                throw Refused(status: 422, detail: "/unique/key: names \"\(match.1)\", which the task does not have")
+            }
+            if case .text(let text) = value { return text }
+            let encoder = JSONEncoder()
+            encoder.outputFormatting = .sortedKeys
+            return String(decoding: try encoder.encode(value), as: UTF8.self)
+        }
+    }
+}
+
+/// One task per key: a task that has not begun takes in later requests with its unique key.
+extension TestCluster {
+    /// - Returns: the task that has taken it in; nil: it is one of its own.
+    func takeIn(_ task: inout TestTask) throws -> String? {
+        guard let unique = task.submission.unique else { return nil }
+        let payload = task.submission.payload
+        let lane = [task.submission.queue, task.submission.taskType, try unique.key(of: payload)]
+        task.lane = lane
+        if let limit = unique.atMost { task.due = min(task.due, time + .seconds(limit)) }
+        // Windows begin with the time of this cluster, so that each run of a test is the same.
+        if let align = unique.align { task.due = .seconds(((time.seconds / align).rounded(.down) + 1) * align) }
+        if unique.onRepeat == "append" { task.submission.payload = .array([payload]) }
+        guard let index = tasks.lastIndex(where: { $0.lane == lane }) else { return nil }
+        let last = tasks[index]
+        let isFresh = last.isOpen && last.attempt == 0
+        if unique.onRepeat == "keep" {
+            switch unique.until {
+            case .text("end"): return last.isOpen ? last.id : nil
+            case .integer(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
+            case .number(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
+            default: return isFresh ? last.id : nil
+            }
+        }
+        guard isFresh, let own = last.submission.unique, own.onRepeat == unique.onRepeat else { return nil }
+        if unique.onRepeat == "replace" {
+            tasks[index].submission.payload = payload
+            tasks[index].due = min(task.due, own.atMost.map { last.submittedAt + .seconds($0) } ?? task.due)
+            tasks[index].expiry = task.expiry ?? last.expiry
+            return last.id
+        }
+        guard case .array(let elements) = last.submission.payload, elements.count < own.size ?? .max,
+            unique.align == nil || task.due <= last.due
+        else { return nil }
+        tasks[index].submission.payload = .array(elements + [payload])
+        if elements.count + 1 == own.size { tasks[index].due = time }
+        return last.id
+    }
+
+    /// Tasks of one key run one after the other.
+    func isBehindAnother(_ task: TestTask) -> Bool {
+        guard let lane = task.lane, task.isOpen else { return false }
+        return tasks.first { $0.lane == lane && $0.isOpen }?.id != task.id
+    }
+}

@@ -1,0 +1,118 @@
+import Apus
+import Foundation
+
+/// Tasks that clients complete, signals, files, and attempts that end by waiting.
+extension TestCluster {
+    private static let signalMemory = Duration.seconds(7 * 86_400)
+    private static let fileBytes = 12_000_000
+
+    /// The id of the task that an entry of `depends_on` names.
+    func parent(_ entry: AnyJSON) throws -> String {
+        if case .text(let id) = entry { return tasks[try index(of: id)].id }
+        guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
+            throw Refused(status: 422, detail: "/depends_on: must have ids of tasks, and signals")
+        }
+        return try task(ofSignal: name)
+    }
+
+    /// Who waits for a signal, or who sends it, makes its task.
+    private func task(ofSignal name: String) throws -> String {
+        guard (1...200).contains(name.utf8.count) else {
+            throw Refused(status: 422, detail: "the name of a signal must have 1 to 200 bytes")
+        }
+        if let known = signals[name], known.until.map({ time < $0 }) ?? true { return known.task }
+        let body = try JSONEncoder().encode(["task_type": Approval<NoOutput>.taskType])
+        let task = TestTask(try JSONDecoder().decode(TestSubmission.self, from: body), at: time, since: start)
+        tasks.append(task)
+        signals[name] = (task.id, nil)
+        return task.id
+    }
+
+    func signal(_ name: String, _ value: Data) throws -> Data {
+        let index = try index(of: try task(ofSignal: name))
+        if tasks[index].isOpen { signals[name]?.until = time + Self.signalMemory }
+        return try answer(index, isFailure: false, Data(#"{"result":"#.utf8) + value + Data("}".utf8))
+    }
+
+    func answer(_ index: Int, isFailure: Bool, _ body: Data) throws -> Data {
+        let task = tasks[index]
+        guard task.submission.isWait else {
+            throw Refused(status: 409, detail: "task \(task.id) is run by a handler")
+        }
+        guard task.isOpen else { return try JSONEncoder().encode(["recorded": false]) }
+        let takesAny = task.submission.onDependencyFailure == "run"
+        guard parents(of: task).allSatisfy({ takesAny ? !$0.isOpen : $0.status == .completed }) else {
+            throw Refused(status: 409, detail: "task \(task.id) is not at its turn")
+        }
+        if isFailure {
+            let words = try JSONDecoder().decode([String: String].self, from: body)
+            tasks[index].error = End.Failure(
+                type: words["type"] ?? "rejected", message: words["message"] ?? "", retryable: false)
+        } else {
+            tasks[index].result = try JSONDecoder().decode([String: AnyJSON].self, from: body)["result"] ?? .null
+        }
+        tasks[index].status = isFailure ? .failed : .completed
+        return try JSONEncoder().encode(["recorded": true])
+    }
+
+    // MARK: Files
+
+    func store(_ content: Data, _ path: String) throws -> Data {
+        guard content.count <= Self.fileBytes else {
+            throw Refused(status: 413, detail: "a file may have \(Self.fileBytes) bytes")
+        }
+        let ttl = URLComponents(string: path)?.queryItems?.first { $0.name == "ttl" }?.value.flatMap { Int($0) }
+        let id = UUID().uuidString.lowercased()
+        files[id] = (content, time + .seconds(ttl ?? 86_400))
+        return try JSONEncoder().encode(["id": id])
+    }
+
+    func file(_ id: String) throws -> Data {
+        guard let file = files[id] else { throw Refused(status: 404, detail: "there is no file \(id)") }
+        guard time < file.until else { throw Refused(status: 410, detail: "file \(id) is not kept any more") }
+        return file.content
+    }
+
+    // MARK: Attempts that wait
+
+    /// - Returns: why it cannot wait; nil: it does.
+    func suspend(_ index: Int, _ wish: WaitWish) -> End.Failure? {
+        var awaited: [TestTask.Document] = []
+        do {
+            for id in wish.tasks { awaited.append(TestTask.Document(id: try parent(.text(id)))) }
+            for name in wish.signals { awaited.append(TestTask.Document(id: try task(ofSignal: name), signal: name)) }
+        } catch {
+            return End.Failure(type: "cannot_wait", message: "\(error)", retryable: false)
+        }
+        let until = wish.seconds.map { time + .seconds($0) }
+        if !awaited.isEmpty {
+            tasks[index].suspension = (awaited, wish.any, until)
+        } else if let until {
+            tasks[index].due = until
+        } else {
+            return End.Failure(type: "cannot_wait", message: "it waits for no time, task or signal", retryable: false)
+        }
+        tasks[index].pauses += 1
+        tasks[index].status = .pending
+        return nil
+    }
+
+    func isSuspended(_ task: TestTask) -> Bool {
+        guard let suspension = task.suspension else { return false }
+        let ended = suspension.awaited.count { end(of: $0).status != nil }
+        return ended < (suspension.isAny ? 1 : suspension.awaited.count)
+    }
+
+    /// Its wait is over: what has ended by now is told to each later attempt.
+    func resume(_ index: Int) {
+        let ends = (tasks[index].suspension?.awaited ?? []).map { end(of: $0) }
+        tasks[index].awaited += ends
+        tasks[index].suspension = nil
+    }
+
+    private func end(of awaited: TestTask.Document) -> TestTask.Document {
+        guard var document = tasks.first(where: { $0.id == awaited.id && !$0.isOpen })?.document else { return awaited }
+        document.signal = awaited.signal
+        return document
+    }
+}

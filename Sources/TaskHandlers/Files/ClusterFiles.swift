@@ -1,0 +1,24 @@
+import ApusPrimitives
+import ApusTaskExecution
+
+extension Fields {
+    /// The member `file_id`: a file that the cluster keeps, so that every node can read it.
+    func fileID() throws(HandlerError) -> TaskID? {
+        guard let text = try string("file_id") else { return nil }
+        guard let id = TaskID(text) else {
+            throw failure("file_id", "is \"\(text.prefix(60))\", expected the id that POST /api/files has answered")
+        }
+        return id
+    }
+}
+
+extension TaskAttempt {
+    func reachedCluster() throws(HandlerError) -> any ClusterAccess {
+        guard let cluster else {
+            throw HandlerError(
+                type: "cluster_unavailable", message: "this attempt runs where the cluster cannot be asked",
+                isRetryable: true)
+        }
+        return cluster
+    }
+}
