@@ -18,11 +18,19 @@ public struct Parent: Sendable {
         var ref: String?
         var signal: String?
         var error: Failure?
-        var resultBytes: Int?
 
-        enum CodingKeys: String, CodingKey {
-            case id, status, result, ref, signal, error
-            case resultBytes = "result_bytes"
+        private enum CodingKeys: String, CodingKey { case id, status, result, ref, signal, error }
+
+        init(from decoder: any Decoder) throws {
+            let container = try decoder.container(keyedBy: CodingKeys.self)
+            id = try container.decode(String.self, forKey: .id)
+            status = try container.decodeIfPresent(String.self, forKey: .status)
+            result = try container.decodeIfPresent(AnyJSON.self, forKey: .result)
+            ref = try container.decodeIfPresent(String.self, forKey: .ref)
+            signal = try container.decodeIfPresent(String.self, forKey: .signal)
+            error = try container.decodeIfPresent(Failure.self, forKey: .error)
+            // In a page `null` is the result itself. Asking again would cost a request for each step of a group.
+            if result == nil, ref != nil, container.contains(.result) { result = .null }
         }
     }
 
@@ -37,8 +45,7 @@ public struct Parent: Sendable {
         id = outline.id
         status = outline.status
         ref = outline.ref
-        // A result `null` looks like one that is left out, and would cost a request for each step of a group.
-        known = outline.result ?? (outline.resultBytes == "null".utf8.count ? .null : nil)
+        known = outline.result
         self.cluster = cluster
     }
 

@@ -2,9 +2,12 @@
 
 import base64
 import email
+import http.server
 import json
 import os
+import queue
 import subprocess
+import threading
 import urllib.error
 import urllib.request
 
@@ -16,14 +19,20 @@ DOT = base64.b64decode("iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR4
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    made = Node(tmp_path_factory.mktemp("node"))
+    secrets = tmp_path_factory.mktemp("secrets") / "callbacks"
+    secrets.write_text("whsec_" + base64.b64encode(os.urandom(32)).decode())
+    secrets.chmod(0o600)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("APUS_CALLBACK_SECRETS", str(secrets))
+        made = Node(tmp_path_factory.mktemp("node"))
     yield made
     made.end()
 
 
 def verb(node, *arguments, code=0, given=b""):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("APUS_")}
-    done = subprocess.run([BINARY, *arguments], env={**environment, "APUS_URL": node.url}, input=given, capture_output=True, timeout=120)
+    done = subprocess.run([BINARY, *arguments], env={**environment, "APUS_URL": node.url}, input=given, capture_output=True,
+                          timeout=120, check=False)
     assert done.returncode == code, done
     return done.stdout if arguments[0] == "download" and code == 0 else (done.stdout + done.stderr).decode().strip()
 
@@ -114,6 +123,31 @@ def test_verbs_answer_tasks_that_wait(node):
     assert [parent["result"] for parent in node.ended(waiting)["result"]["parents"]] == ["yes", 12]
     verb(node, "fail", denied, "too dear")
     assert node.task(denied)["error"]["message"] == "too dear"
+
+
+def test_an_endpoint_is_told_what_its_task_has_waited_for(node):
+    posts = queue.Queue()
+
+    class Receiver(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(202)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+            posts.put(self.headers)
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Receiver) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            node.ask("PATCH", "/api/task-types/posted", {"endpoint": f"http://127.0.0.1:{server.server_port}/"})
+            node.submit("posted")
+            first = posts.get(timeout=60)
+            node.ask("POST", f"/api/leases/{first['Apus-Lease']}/wait", {"signals": ["payé"]})
+            signal = node.ask("POST", "/api/signals/pay%C3%A9", 12)["id"]
+            assert first["Apus-Awaited"] is None
+            assert json.loads(posts.get(timeout=60)["Apus-Awaited"]) == [{"id": signal, "signal": "payé", "status": "completed"}]
+        finally:
+            server.shutdown()
 
 
 def test_submit_takes_a_unique_key(node):
