@@ -6,6 +6,7 @@ import asyncio
 import collections.abc
 import http.client
 import io
+import os
 import time
 import typing
 import weakref
@@ -27,6 +28,19 @@ class AsyncClient(apus._Steps):
 
     async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
         return str(await apus._beside("outbox", "add_async")(cursor, {"task_type": task_type, "payload": payload} | apus._options(options)))
+
+    async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
+        """In a thread, since files make it wait."""
+        return await asyncio.to_thread(self._in_thread().backup, path, **options)
+
+    async def restore(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
+        """In a thread, too."""
+        return await asyncio.to_thread(self._in_thread().restore, path, **options)
+
+    def _in_thread(self) -> apus.Client:
+        client = apus.Client._over(self._nodes)
+        client.timeout = self.timeout
+        return client
 
 
 async def _closing(idle: list[tuple[apus._Address, asyncio.StreamReader, asyncio.StreamWriter]]) -> collections.abc.AsyncIterator[None]:
