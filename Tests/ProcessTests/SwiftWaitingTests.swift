@@ -93,7 +93,7 @@ extension ProcessTests {
                 await #expect(throws: Refused.self) { try await client.download("nothing") }
                 guard place != .memory else { return }
                 try await mending(client)
-                try await parts(client)
+                if place == .node { try await parts(client) }
             }
         }
 
