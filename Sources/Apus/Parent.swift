@@ -5,6 +5,8 @@ public struct Parent: Sendable {
     public let id: String
     /// `completed`, `failed`, `cancelled`, `expired` or `lost`; nil: it had not ended when enough of the others had.
     public let status: String?
+    /// What its workflow calls it, if it is read in pages.
+    public let ref: String?
     private let known: AnyJSON?
     private let cluster: any Cluster
 
@@ -13,6 +15,28 @@ public struct Parent: Sendable {
         var id: String
         var status: String?
         var result: AnyJSON?
+        var ref: String?
+        var signal: String?
+        var error: Failure?
+
+        private enum CodingKeys: String, CodingKey { case id, status, result, ref, signal, error }
+
+        init(from decoder: any Decoder) throws {
+            let container = try decoder.container(keyedBy: CodingKeys.self)
+            id = try container.decode(String.self, forKey: .id)
+            status = try container.decodeIfPresent(String.self, forKey: .status)
+            result = try container.decodeIfPresent(AnyJSON.self, forKey: .result)
+            ref = try container.decodeIfPresent(String.self, forKey: .ref)
+            signal = try container.decodeIfPresent(String.self, forKey: .signal)
+            error = try container.decodeIfPresent(Failure.self, forKey: .error)
+            // In a page `null` is the result itself. Asking again would cost a request for each step of a group.
+            if result == nil, ref != nil, container.contains(.result) { result = .null }
+        }
+    }
+
+    struct Failure: Decodable {
+        var type: String
+        var message: String
     }
 
     private struct Ended: Decodable { var result: AnyJSON? }
@@ -20,6 +44,7 @@ public struct Parent: Sendable {
     init(_ outline: Outline, at cluster: any Cluster) {
         id = outline.id
         status = outline.status
+        ref = outline.ref
         known = outline.result
         self.cluster = cluster
     }
