@@ -34,6 +34,8 @@ package final class Observations: @unchecked Sendable {
         case failed(isRetryable: Bool)
         /// Its Swift task was cancelled: the task was, or its time was up, or the node stopped.
         case cancelled
+        /// Another attempt is to go on later.
+        case waited
         /// The process ended under it.
         case cutOff
     }
@@ -57,6 +59,8 @@ package final class Observations: @unchecked Sendable {
     private var byTask: [TaskID: [Int]] = [:]
     /// What was sent to receivers of callbacks, and by which task.
     package private(set) var told: [(delivery: TaskID, payload: [UInt8])] = []
+    /// What the runs of errands were handed, by their positions in `runs`. Never iterated.
+    var inputs: [Int: Errand.Input] = [:]
     private let timeline: Timeline
     /// Called when a run begins or ends, with its position: for checkers that do not want to wait.
     package var observer: ((Int) -> Void)?
@@ -64,6 +68,10 @@ package final class Observations: @unchecked Sendable {
     init(timeline: Timeline) { self.timeline = timeline }
 
     package func runs(of task: TaskID) -> [Run] { (byTask[task] ?? []).map { runs[$0] } }
+
+    func input(of task: TaskID, _ token: Token) -> Errand.Input? {
+        byTask[task]?.first { runs[$0].token == token }.flatMap { inputs[$0] }
+    }
 
     func began(_ task: TaskID, _ token: Token, node: Int, start: Int, worker: Int? = nil, checkpoint: [UInt8] = [])
         -> Int

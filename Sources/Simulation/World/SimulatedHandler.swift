@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusService
 package import ApusTaskExecution
 package import ApusTaskLedger
 
@@ -33,6 +34,11 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         let run = observations.began(
             attempt.id, attempt.token, node: node, start: start, checkpoint: attempt.checkpoint)
         guard let script = HandlerScript(attempt.payload) else {
+            let errands = Errand.all(in: attempt.payload)
+            if let errand = errands.first {
+                observations.inputs[run] = Errand.Input(errands: errands, awaited: attempt.awaited)
+                return try await carryOut(errand, run)
+            }
             end(run, .failed(isRetryable: false))
             throw HandlerError.invalidPayload("the payload is no script of the simulator")
         }
@@ -72,6 +78,23 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         case .failsForGood:
             end(run, .failed(isRetryable: isFailing))
             throw HandlerError(type: "scripted", message: "the script says so", isRetryable: isFailing)
+        }
+    }
+
+    private func carryOut(_ errand: Errand, _ run: Int) async throws -> [UInt8] {
+        do {
+            try await process.sleep(for: .milliseconds(Int64(errand.milliseconds)), isCancellable: true)
+        } catch {
+            end(run, .cancelled)
+            throw error
+        }
+        guard process.isAlive else { throw CancellationError() }
+        switch errand.finish(run, observations) {
+        case .completed(let result): return result
+        case .waits(let suspension): throw AttemptWaits(suspension)
+        case .failed(let failure):
+            throw HandlerError(type: failure.type, message: failure.message, isRetryable: failure.isRetryable)
+        case .released: throw CancellationError()
         }
     }
 

@@ -2,6 +2,7 @@ import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// Looks into all nodes now and then, and compares what is there with what may be: views, ledgers, the lemma, sizes.
 ///
@@ -25,6 +26,8 @@ final class Inspector: @unchecked Sendable {
     private var lastServed: [LedgerID: Instant] = [:]
     private var viewNumbers: [Int: UInt64] = [:]
     private(set) var lemmaChecks = 0
+    /// The greatest of all views that were seen.
+    private var vocabulary: UInt64 = 0
     private var verdicts = Verdicts()
     private var counts = CountChecker()
     /// Tasks are compared with what was submitted when they are first seen.
@@ -51,6 +54,7 @@ final class Inspector: @unchecked Sendable {
         for node in world.nodes {
             guard let view = node.look({ $0.view }) ?? nil else { continue }
             stage.machines[node.index].installed = view
+            vocabulary = max(vocabulary, view.settings.vocabulary)
             if viewNumbers[node.index] != view.number {
                 viewNumbers[node.index] = view.number
                 stage.machines[node.index].installedAt = world.now
@@ -167,7 +171,12 @@ final class Inspector: @unchecked Sendable {
             excusedAt[id] = excused
             history.forget()
         }
-        return history.take(served, at: node)
+        if let problem = history.take(served, at: node) { return problem }
+        // A process that ends by itself may be the only one that had the view, and nobody has looked at it before.
+        guard let place = history.firstNovelty, vocabulary < Limits.vocabularyOfWaits,
+            !world.nodes.indices.contains(where: { stage.mayStop($0, since: .zero) })
+        else { return nil }
+        return (.unreadable, "\(id) has committed \(place), and no view has raised the vocabulary")
     }
 
     private var excusedAt: [LedgerID: Instant] = [:]

@@ -35,6 +35,14 @@ struct LedgerHistory {
         var isCancelRequested = false
         var dependencies = TaskDependencies.none
         var isFailing = false
+        var isErrand = false
+        var isWorkflow = false
+        /// A client or the owner may fail it, without a lease.
+        var isHeld = false
+        /// What its last attempt has ended by waiting for, and it was not told of.
+        var awaited: Set<TaskID> = []
+        /// Runs that have completed, and were followed by another one.
+        var undoneRuns = 0
         /// The run that somebody was told the end of; 0: none.
         var calledBack: UInt32 = 0
         /// That it is a part of.
@@ -43,6 +51,12 @@ struct LedgerHistory {
         var openParents: [TaskID] = []
         /// Never iterated.
         var parentEnds: [TaskID: ParentOutcome.End] = [:]
+
+        mutating func note(_ spec: TaskSpec) {
+            isErrand = spec.isErrand
+            isWorkflow = spec.isWorkflow
+            isHeld = spec.isWait || spec.join?.group != nil
+        }
 
         /// Why it must not start; nil: it may.
         var waiting: String? {
@@ -54,7 +68,17 @@ struct LedgerHistory {
         }
     }
 
+    struct ErrandEntry {
+        var event: LedgerEvent
+        /// How the present run of its task has ended, by this entry or before.
+        var end: String?
+    }
+
     let id: LedgerID
+    /// The entries about errands, for `ErrandChecker`.
+    private(set) var errands: [ErrandEntry] = []
+    /// The first entry that 1f272f2 cannot read.
+    private(set) var firstNovelty: Place?
     /// By sequence number, from `first` on.
     private var entries: [Entry] = []
     private var first: UInt64 = 1
@@ -107,6 +131,7 @@ struct LedgerHistory {
                     lease: record.lease?.token, leases: [],
                     end: record.status.isFinal ? (record.finalToken, "earlier") : nil, run: record.run)
                 inherited.insert(id)
+            tasks[id]?.note(record.spec)
             }
             return nil
         }
@@ -176,10 +201,15 @@ struct LedgerHistory {
         guard let id = entry.event.task else { return nil }
         var history = tasks[id] ?? History()
         let isKnown = tasks[id] != nil
-        defer { tasks[id] = history }
+        defer {
+            tasks[id] = history
+            if history.isErrand { errands.append(ErrandEntry(event: entry.event, end: history.end?.kind)) }
+        }
+        if firstNovelty == nil, Self.isNovel(entry.event, history) { firstNovelty = entry.place }
         switch entry.event {
         case .accepted(let acceptance):
             guard !isKnown || inherited.contains(id) else { return (.resurrected, "\(id) is accepted again") }
+            history.note(acceptance.spec)
             history.dependencies = acceptance.spec.dependencies
             history.openParents = acceptance.spec.dependencies.parents
             if let part = acceptance.spec.workflow, part.workflow != id { return join(part, &history, id) }
@@ -203,6 +233,7 @@ struct LedgerHistory {
                 return (.tokenTwice, "\(lease.token) of \(id) is granted in its run \(history.run)")
             }
             if let reason = history.waiting { return (.startedBlocked, "\(id) is leased, and \(reason)") }
+            history.awaited = []
             history.lease = lease.token
             history.leases.append(lease.token)
         case .cancelRequested: history.isCancelRequested = true
@@ -220,17 +251,22 @@ struct LedgerHistory {
             }
             return end(&history, id, token, "completed")
         case .failed(_, let token, _, _, _):
-            guard history.lease == token || history.end != nil || isUnsure(id, history) else {
+            guard history.lease == token || history.end != nil || history.isHeld && history.lease == nil || isUnsure(id, history) else {
                 return (.staleFailure, "\(id) is failed by \(token), and \(Self.text(history.lease)) has the lease")
             }
             return end(&history, id, token, "failed")
-        case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _):
+        case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _), .suspended(_, let token, _, _, _):
             guard history.lease == token && history.end == nil || isUnsure(id, history) else {
                 return (
                     .staleFailure, "\(id): \(entry.event) names \(token), and \(Self.text(history.lease)) has the lease"
                 )
             }
             history.lease = nil
+            if case .suspended(_, _, let suspension, _, _) = entry.event {
+                history.awaited = Set(suspension.awaited.map(\.id))
+            }
+        case .released: history.awaited = []
+        case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
         case .cancelled: return end(&history, id, history.lease, "cancelled")
         case .expired: return end(&history, id, history.lease, "expired")
         case .forgotten: history.isForgotten = true
@@ -240,10 +276,14 @@ struct LedgerHistory {
                 return (.impossibleChange, "\(id) is changed, and \(Self.text(history.lease)) has the lease")
             }
         case .retried(_, let run, _, _):
-            guard history.end != nil || inherited.contains(id), run == history.run + 1 else {
+            guard history.end != nil || history.isWorkflow || inherited.contains(id), run == history.run + 1 else {
                 return (.impossibleChange, "run \(run) of \(id) begins, after run \(history.run)")
             }
             if let token = history.end?.token { history.earlierEnds[history.run] = token }
+            if history.end?.kind == "completed" { history.undoneRuns += 1 }
+            if let workflow = history.workflow { rosters[workflow]?.open.insert(id) }
+            history.isFailing = false
+            history.awaited = []
             history.run = run
             history.end = nil
             history.lease = nil
@@ -282,7 +322,7 @@ struct LedgerHistory {
     private mutating func learn(
         _ history: inout History, _ id: TaskID, _ parent: TaskID, _ end: ParentOutcome.End
     ) -> (Property, String)? {
-        guard !inherited.contains(id) else { return nil }
+        guard !inherited.contains(id), history.awaited.remove(parent) == nil else { return nil }
         guard history.dependencies.parents.contains(parent) else {
             return (.startedBlocked, "\(id) is told of \(parent), for which it does not wait")
         }
@@ -326,6 +366,15 @@ struct LedgerHistory {
             return (.falseWorkflow, "\(id) is added to \(root), which has a step \(part.ref)")
         }
         return nil
+    }
+
+    private static func isNovel(_ event: LedgerEvent, _ history: History) -> Bool {
+        switch event {
+        case .amended, .suspended, .released: true
+        case .accepted(let acceptance): acceptance.spec.needsNewWords
+        case .retried: history.isWorkflow
+        default: false
+        }
     }
 
     private static func text(_ token: Token?) -> String { token.map { "\($0)" } ?? "nobody" }
@@ -395,6 +444,13 @@ struct LedgerHistory {
             fold(17)
             for binding in bindings { fold(binding.task.low) }
         case .cancelRequested: fold(9)
+        case .amended(_, let change):
+            fold(24)
+            for byte in change.payload?.bytes ?? [] { fold(UInt64(byte)) }
+        case .suspended(_, let token, _, _, _):
+            fold(25)
+            fold(token)
+        case .released: fold(26)
         case .cancelled: fold(10)
         case .expired: fold(11)
         case .duplicateDiscarded: fold(12)

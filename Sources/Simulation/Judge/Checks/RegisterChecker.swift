@@ -30,7 +30,7 @@ struct RegisterChecker: Sendable {
         let tasks = ledgers.flatMap(\.tasks.values)
         let accepted = sums.rows.reduce(0) { $0 + Int($1.figures.accepted) }
         if accepted > tasks.count { return "the history has \(accepted) tasks accepted, and there were \(tasks.count)" }
-        let done = tasks.count { $0.end?.kind == "completed" }
+        let done = tasks.reduce(0) { $0 + $1.undoneRuns + ($1.end?.kind == "completed" ? 1 : 0) }
         if completed > done { return "the history has \(completed) tasks completed, and \(done) have" }
         var seen: Set<HiddenRuns.Entry> = []
         for line in lines {

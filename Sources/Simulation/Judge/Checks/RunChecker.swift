@@ -130,6 +130,7 @@ final class RunChecker: @unchecked Sendable {
         // A new run is what a client has asked for.
         for other in earlier where other.token.run == run.token.run {
             if case .failed? = other.end { continue }
+            if other.end == .waited { continue }
             // One whose time was up has failed, even if its handler goes on.
             if let limit = known?.task.spec.timeout,
                 (other.ended ?? now) - other.began > .milliseconds(Int64(limit) * 97 / 100)

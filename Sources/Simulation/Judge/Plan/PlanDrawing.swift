@@ -125,6 +125,7 @@ extension SimulationPlan {
         drawOpenRequests()
         operations.sort { ($0.at, $0.salt) < ($1.at, $1.salt) }
         for index in operations.indices { operations[index].number = index }
+        drawErrands(time)
         // A third of what the cluster could do.
         let capacity = Double(nodes * options["slots"]) * Double(time) / 1000 / 3
         workPercent = min(100, max(1, Int(100 * capacity / max(work, 1))))
@@ -214,6 +215,16 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "schedules of the run")
         for _ in 0..<options["schedules"] * (1 + faultTime / 60_000) {
             operations.append(drawOperation(.schedule, faultTime, &random))
+        }
+    }
+
+    /// After the others have their numbers, which name their tasks.
+    private mutating func drawErrands(_ time: Int) {
+        var random = SeededGenerator(seed: seed, for: "errands of the run")
+        for _ in 0..<options["errands"] * time / 60_000 {
+            var operation = drawOperation(.errand, time, &random)
+            operation.number = operations.count
+            operations.append(operation)
         }
     }
 

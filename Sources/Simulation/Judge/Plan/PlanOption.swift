@@ -65,6 +65,9 @@ package struct PlanOption: Sendable {
             "kept", "outcomes that a ledger keeps although Redis has them", [(Limits.archivedOutcomes, 90), (5, 10)],
             in: 0...Limits.archivedOutcomes),
         PlanOption(
+            "mendable", "tasks of failed workflows that a ledger keeps, so that these can be mended",
+            [(Limits.mendableTasks, 30), (40, 45), (10, 25)], in: 0...Limits.mendableTasks),
+        PlanOption(
             "spare", "ledgers of nodes that have gone, beyond which new nodes go on with the oldest",
             [(Limits.spareLedgers, 60), (0, 30), (2, 10)], in: 0...Limits.ledgers),
         PlanOption(
@@ -153,6 +156,9 @@ package struct PlanOption: Sendable {
             PlanOption(
                 "workers", "programs beside the cluster that run some of the tasks", [(0, 60), (2, 20), (4, 20)],
                 in: 0...20),
+            PlanOption(
+                "errands", "uses a minute of unique keys, answers, signals, pauses, groups and mending",
+                [(0, 55), (12, 30), (40, 15)], in: 0...10_000),
             PlanOption("looks", "lookups, waits and cancellations a minute", [(10, 40), (30, 60)], in: 0...10_000),
         ]
         + TaskStyle.allCases.map { style in

@@ -99,6 +99,8 @@ package struct Operation: Hashable, Sendable {
         case publish
         /// Limits the rate, or the concurrency, of a queue for a while.
         case limit
+        /// Something of `ErrandClients`.
+        case errand
     }
 
     /// Its position among those that were drawn: what `operations=` names.

@@ -120,7 +120,7 @@ final class Clients: @unchecked Sendable {
     }
 
     func begin() {
-        for operation in plan.operations {
+        for operation in plan.operations where operation.kind != .errand {
             world.after(.milliseconds(Int64(operation.at))) { [self] in carryOut(operation) }
         }
     }
@@ -168,6 +168,7 @@ final class Clients: @unchecked Sendable {
         case .schedule: changeSchedule(operation)
         case .subscribe: changeSubscription(operation)
         case .publish: publish(operation)
+        case .errand: break
         }
     }
 

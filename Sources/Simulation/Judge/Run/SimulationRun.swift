@@ -38,6 +38,8 @@ package final class SimulationRun: @unchecked Sendable {
     private let injector: FaultInjector
     private var clients: Clients?
     private var workers: Workers?
+    private var errands: ErrandClients?
+    private var judgedErrands = 0
     private var violation: Violation?
     private var faultsAt: Instant?
     private var healedAt: Instant?
@@ -85,6 +87,7 @@ package final class SimulationRun: @unchecked Sendable {
         form()
         suffer()
         recover()
+        judgeErrands()
         readThePast()
         let report = summary()
         world.end()
@@ -97,6 +100,7 @@ package final class SimulationRun: @unchecked Sendable {
         let clients = Clients(
             plan, stage: stage, submissions: submissions, chronicle: chronicle, report: { [self] in take($0) })
         self.clients = clients
+        errands = ErrandClients(clients)
         workers = Workers(plan, world: world, chronicle: chronicle)
         submissions.pauses.observer = { [self] in queues.paused($0) }
         injector.beforeCrash = { [self] in found(inspector.inspect()) }
@@ -238,6 +242,7 @@ package final class SimulationRun: @unchecked Sendable {
         faultsAt = world.now
         injector.begin()
         clients?.begin()
+        errands?.begin()
         workers?.begin()
         // Now, since the end of a process ends its calls as well.
         every(.seconds(5)) { [self] in
@@ -258,6 +263,11 @@ package final class SimulationRun: @unchecked Sendable {
             if wellAt == nil, violation == nil, finalChecker.disagreement == nil { wellAt = world.now }
         }
         every(.seconds(10)) { [self] in operate() }
+        if plan.options["errands"] > 0 {
+            world.after(.milliseconds(Int64(plan.healedTime) / 3)) { [self] in
+                every(.seconds(3)) { [self] in errands?.tidyUp() }
+            }
+        }
         watchSchedules()
         go(until: { false }, atMost: .milliseconds(Int64(plan.healedTime)))
         // With fewer nodes than at the beginning the same work takes longer.
@@ -277,6 +287,12 @@ package final class SimulationRun: @unchecked Sendable {
             go(until: { false }, atMost: .seconds(5))
             found(inspector.inspect())
         }
+    }
+
+    private func judgeErrands() {
+        guard violation == nil, let errands, var checker = ErrandChecker(errands, inspector, answers) else { return }
+        found(checker.violation())
+        judgedErrands = checker.ids.count
     }
 
     /// Only where all that was committed is known.
@@ -430,6 +446,11 @@ package final class SimulationRun: @unchecked Sendable {
             "lists of tasks": counters.wholeLists, "lines of the register": register?.lines.count ?? 0,
             "completed in the history": register?.completed ?? 0,
             "outcomes of workers": workers?.finished ?? 0, "large results": world.largeResults,
+            "errands judged": judgedErrands,
+            "requests with unique keys": errands?.sent.requests.values.count { $0.acceptedAt != nil } ?? 0,
+            "answers recorded": errands?.sent.answers.count { $0.isRecorded == true } ?? 0,
+            "attempts that waited": world.observations.runs.count { $0.end == .waited },
+            "workflows mended": errands?.sent.workflows.values.reduce(0) { $0 + $1.mendsDone } ?? 0,
             "ledgers destroyed": stage.excused.count,
             "recoveries by an operator": recoveries, "copies given up by an operator": surrenders,
         ]
@@ -462,6 +483,7 @@ extension WorldSettings {
         maxQueued = options["room"]
         if options["keyroom"] > 0 { maxKeyBytes = options["keyroom"] }
         retention.archivedOutcomes = options["kept"]
+        retention.mendableTasks = options["mendable"]
         spareLedgers = options["spare"]
         tasksPerStep = options["step"]
         copies = UInt8(options["copies"])

@@ -110,6 +110,8 @@ final class Submissions: @unchecked Sendable {
         _ id: TaskID, _ spec: TaskSpec, at now: Instant, isCommitted: Bool = true,
         isExcused: (TaskID) -> Bool = { _ in false }
     ) -> Violation? {
+        // `ErrandChecker` judges these.
+        if spec.isErrand { return nil }
         if let part = spec.workflow {
             topics.found(id, spec, at: now)
             return workflows.found(id, part, at: now)

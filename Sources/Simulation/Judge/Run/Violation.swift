@@ -14,6 +14,9 @@ package enum Property: String, CaseIterable, Sendable {
     case resurrected
     case keyTwice = "key-twice"
     case falseKey = "false-key"
+    case uniqueTwice = "unique-twice"
+    case payloadLost = "payload-lost"
+    case falseSignal = "false-signal"
     case refusedWithRoom = "refused-with-room"
     case firedTwice = "fired-twice"
     case notFired = "not-fired"
@@ -37,6 +40,7 @@ package enum Property: String, CaseIterable, Sendable {
     case falseRegister = "false-register"
     case cancelIgnored = "cancel-ignored"
     case checkpointLost = "checkpoint-lost"
+    case retryUsed = "retry-used"
     case startedWhilePaused = "started-while-paused"
     case rateExceeded = "rate-exceeded"
     case concurrencyExceeded = "concurrency-exceeded"
@@ -53,6 +57,7 @@ package enum Property: String, CaseIterable, Sendable {
     case lemma
     case staleFailure = "stale-failure"
     case impossibleChange = "impossible-change"
+    case unreadable
     case registryDiffers = "registry-differs"
     case notArchived = "not-archived"
     case resultLost = "result-lost"
@@ -95,6 +100,11 @@ package enum Property: String, CaseIterable, Sendable {
         case .falseKey: "a request is answered with the task of another idempotency key"
         case .refusedWithRoom: "a node refuses tasks for lack of room, and has it"
         case .keyTwice: "two tasks under one idempotency key"
+        case .uniqueTwice: "a task is accepted while another one counts for its unique key"
+        case .payloadLost: "a request with a unique key is in no task, or in two, or its task starts without it"
+        case .falseSignal: "a task that waits for a client starts, or has another end than was given or told"
+        case .retryUsed: "a task fails for good though it has retries left: a pause was counted"
+        case .unreadable: "an entry that 1f272f2 cannot read is committed before a view has raised the vocabulary"
         case .firedTwice: "a time of a schedule has two tasks"
         case .notFired: "a schedule has not fired though all is well"
         case .neverAnswered: "a client still waits for its answer"
@@ -152,7 +162,7 @@ package enum Property: String, CaseIterable, Sendable {
     }
 }
 
-package struct Violation: Sendable, Hashable {
+package struct Violation: Error, Hashable {
     package var property: Property
     package var detail: String
     package var at: Instant

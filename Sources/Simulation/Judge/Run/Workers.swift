@@ -161,11 +161,14 @@ final class Workers: @unchecked Sendable {
     // MARK: Running
 
     private func begin(_ task: LeasedTask, _ index: Int, from node: Int) {
-        guard let script = HandlerScript(task.spec.payload) else { return }
+        let errands = Errand.all(in: task.spec.isErrand ? task.spec.payload : [])
+        let ofErrand = errands.first.map { HandlerScript(milliseconds: $0.milliseconds) }
+        guard let script = ofErrand ?? HandlerScript(task.spec.payload) else { return }
         let attempt = task.lease.attempt
         let run = world.observations.began(
             attempt.id, attempt.token, node: node, start: world.nodes[node].starts, worker: index,
             checkpoint: task.checkpoint)
+        if !errands.isEmpty { world.observations.inputs[run] = Errand.Input(errands: errands, awaited: task.awaited) }
         workers[index].held[task.lease] = Held(run: run, script: script)
         let life = workers[index].life
         world.after(.milliseconds(Int64(script.milliseconds))) { [self] in
@@ -208,11 +211,12 @@ final class Workers: @unchecked Sendable {
         workers[index].held[lease]?.isOver = true
         let isFailing = lease.attempt.token.attempt <= held.script.failures
         let outcome: LeaseOutcome
-        switch held.script.outcome {
-        case .completes where !isFailing:
+        switch (world.observations.inputs[held.run]?.errands.first, held.script.outcome) {
+        case (let errand?, _): outcome = errand.finish(held.run, world.observations)
+        case (nil, .completes) where !isFailing:
             outcome = .completed(held.script.result)
             world.observations.ended(held.run, .completed)
-        case .failsForGood, .completes, .fails, .hangs, .ignoresCancellation:
+        case (nil, _):
             let isRetryable = held.script.outcome != .failsForGood || isFailing
             outcome = .failed(TaskFailure(type: "scripted", message: "the script says so", isRetryable: isRetryable))
             world.observations.ended(held.run, .failed(isRetryable: isRetryable))

@@ -1,0 +1,256 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Clients whose tasks take requests in, wait, or are joined and mended. No other client touches these tasks.
+///
+/// `@unchecked`: only touched by the world's thread.
+final class ErrandClients: @unchecked Sendable {
+    let clients: Clients
+    let world: World
+    let plan: SimulationPlan
+    var random: SeededGenerator
+    var sent = SubmittedErrands()
+    private var lastNumber = 0
+    /// Acknowledged tasks that attempts may wait for.
+    private var awaitable: [TaskID] = []
+
+    init(_ clients: Clients) {
+        self.clients = clients
+        world = clients.world
+        plan = clients.plan
+        random = SeededGenerator(seed: plan.seed, for: "clients of errands")
+    }
+
+    func begin() {
+        for operation in plan.operations where operation.kind == .errand {
+            world.after(.milliseconds(Int64(operation.at))) { [self] in carryOut(operation) }
+        }
+    }
+
+    private func carryOut(_ operation: Operation) {
+        random = SeededGenerator(seed: operation.salt)
+        switch Int.random(in: 0..<10, using: &random) {
+        case 0..<3: sendBurst()
+        case 3: submitApproval()
+        case 4: submitWaiter()
+        case 5..<7: submitPausing()
+        default: submitWorkflow(operation.number)
+        }
+    }
+
+    // MARK: Calls
+
+    /// Asks any node that is up, after some of `delay` milliseconds. Nil: no answer came.
+    func call<Value: Sendable>(
+        _ what: String, within delay: Int = 1, _ body: @escaping @Sendable (any ClusterService) async -> Value,
+        _ completion: @escaping @Sendable (Value?) -> Void
+    ) {
+        world.after(.milliseconds(Int64(random.logarithmic(1...delay) - 1))) { [self] in
+            let node = world.nodes.indices.filter(clients.isReachable).randomElement(using: &random) ?? 0
+            clients.call(what, at: node, body) { [self] value in
+                clients.chronicle.note(world.now, "node \(node) answers \(what): \("\(value as Any)".prefix(160))")
+                completion(value)
+            }
+        }
+    }
+
+    func errand(_ end: Errand.End = .completes) -> Errand {
+        lastNumber += 1
+        let length = max(1, random.logarithmic(1...400) * plan.workPercent / 100)
+        return Errand(number: lastNumber, milliseconds: 2 * UInt32(length), end: end)
+    }
+
+    func spec(_ errand: Errand) -> TaskSpec {
+        let isOutside = plan.options["workers"] > 0 && random.chance(40)
+        return TaskSpec(
+            type: isOutside ? Workers.taskType : SimulatedHandler.taskType, payload: errand.payload,
+            queue: Errand.queue, retry: RetryPolicy(maxRetries: 2, base: 100, maximum: 500), timeout: 60_000)
+    }
+
+    /// Once: without an answer it may be there or not.
+    private func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
+        call("an errand", within: delay) {
+            await $0.submit([spec]).first
+        } _: { [self] outcome in
+            guard case .accepted(let task)?? = outcome else { return }
+            sent.accepted.append(task.id)
+            awaitable.append(task.id)
+            next?(task.id)
+        }
+    }
+
+    // MARK: Unique keys
+
+    private static let keys = [
+        Uniqueness(key: "first", onRepeat: .keep), Uniqueness(key: "single", onRepeat: .keep, until: .end),
+        Uniqueness(key: "seldom", onRepeat: .keep, until: .period(20_000)),
+        Uniqueness(key: "latest", onRepeat: .replace), Uniqueness(key: "soon", onRepeat: .replace, atMost: 1500),
+        Uniqueness(key: "all", onRepeat: .append), Uniqueness(key: "three", onRepeat: .append, size: 3),
+    ]
+
+    /// Some requests with one key, at several nodes.
+    private func sendBurst() {
+        let place = Int.random(in: Self.keys.indices, using: &random)
+        let unique = Self.keys[place]
+        let delay = random.chance(25) ? 0 : UInt64(random.logarithmic(50...4000))
+        for _ in 0..<Int.random(in: 2...6, using: &random) {
+            let errand = errand()
+            var spec = spec(errand)
+            spec.type = plan.options["workers"] > 0 && place % 2 == 0 ? Workers.taskType : SimulatedHandler.taskType
+            spec.delay = min(delay, unique.atMost ?? delay)
+            spec.unique = unique
+            spec.orderingKey = Uniqueness.lane(BodyDigest(high: plan.seed, low: UInt64(place)))
+            if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
+            if random.chance(50) {
+                spec.idempotency = TaskSpec.Idempotency(
+                    key: "errand \(errand.number)", body: BodyDigest(high: 1, low: 2))
+            }
+            sent.requests[errand.number] = SubmittedErrands.Request(spec: spec, sentAt: world.now)
+            send(spec, errand.number, attempt: 0)
+        }
+    }
+
+    /// Under an idempotency key it is sent until it is accepted, and sometimes after that.
+    private func send(_ spec: TaskSpec, _ number: Int, attempt: Int) {
+        guard attempt < Clients.attempts else { return }
+        call("the request \(number)", within: 4000) {
+            await $0.submit([spec]).first
+        } _: { [self] outcome in
+            switch outcome ?? nil {
+            case .accepted(let task):
+                sent.accepted.append(task.id)
+                sent.requests[number]?.tasks.append(task.id)
+                if sent.requests[number]?.acceptedAt == nil { sent.requests[number]?.acceptedAt = world.now }
+                guard random.chance(30) else { return }
+            case .refused(.unconfirmed), nil: break
+            case .refused: sent.requests[number]?.isRefused = spec.idempotency == nil
+            }
+            if spec.idempotency != nil { send(spec, number, attempt: attempt + 1) }
+        }
+    }
+
+    // MARK: Answers and signals
+
+    /// Of a task that has to expire by itself, if nobody answers it.
+    static let longestExpiry: UInt64 = 20_000
+
+    func approval() -> TaskSpec {
+        let expiry = random.chance(60) ? UInt64(random.logarithmic(500...Int(Self.longestExpiry))) : nil
+        return TaskSpec(type: TaskSpec.waitType, queue: Errand.queue, expiry: expiry)
+    }
+
+    /// A task that waits for a client, perhaps after another one; a task that depends on it; and up to three answers.
+    private func submitApproval() {
+        var spec = approval()
+        if random.chance(50), let last = awaitable.last {
+            spec.dependencies = TaskDependencies(parents: [last], onFailure: .run)
+        }
+        submit(spec) { [self] id in
+            var child = self.spec(errand())
+            child.dependencies = TaskDependencies(parents: [id], onFailure: random.chance(50) ? .run : .cancel)
+            submit(child, within: 8000)
+            for _ in 0..<Int.random(in: 0...3, using: &random) { answer(id, mayFail: true) }
+        }
+    }
+
+    /// Small, larger than some ledgers hold themselves, or larger than any does.
+    private func draw(for target: SubmittedErrands.Target, isFailure: Bool = false) -> (place: Int, value: [UInt8]) {
+        let bytes = random.pick([(1, 12), (1100, 7), (66_000, 1)]) + sent.answers.count { $0.target == target }
+        sent.answers.append(SubmittedErrands.Answer(target: target, bytes: isFailure ? nil : bytes))
+        return (sent.answers.count - 1, SubmittedErrands.value(of: bytes))
+    }
+
+    func answer(_ id: TaskID, signal: String? = nil, mayFail: Bool = false, within delay: Int = 8000) {
+        let isFailure = mayFail && random.chance(20)
+        let (place, value) = draw(for: signal.map { .signal($0) } ?? .task(id), isFailure: isFailure)
+        let failure = TaskFailure(type: SubmittedErrands.declined, message: "the client says so", isRetryable: false)
+        call("the answer to \(id)", within: delay) {
+            await $0.result { try await $0.answer(id, with: isFailure ? .failure(failure) : .value(value)) }
+        } _: { [self] outcome in
+            switch outcome {
+            case .success(.ended(let status, let isRecorded)):
+                sent.answers[place].told = (id, status)
+                sent.answers[place].isRecorded = isRecorded
+            case .failure(.unavailable): sent.answers[place].isRecorded = false
+            default: break
+            }
+        }
+    }
+
+    /// The name of a signal that is sent up to twice, before or after somebody waits for it.
+    ///
+    /// Nil where keys have little room: a signal takes its room when its value comes, also beyond the bound.
+    func signal() -> String? {
+        guard plan.options["keyroom"] == 0 else { return nil }
+        if random.chance(25), case .signal(let name)? = sent.answers.randomElement(using: &random)?.target {
+            return name
+        }
+        let name = "signal \(errand().number)"
+        for _ in 0..<random.pick([(0, 1), (1, 6), (2, 3)]) {
+            let (place, value) = draw(for: .signal(name))
+            call("the \(name)", within: 10_000) {
+                await $0.signal(name, value: value)
+            } _: { [self] outcome in
+                guard case .kept(let id, let isRecorded)? = outcome else { return }
+                sent.answers[place].told = (id, .completed)
+                sent.answers[place].isRecorded = isRecorded
+            }
+        }
+        return name
+    }
+
+    private func submitWaiter() {
+        guard let name = signal() else { return }
+        for _ in 0..<Int.random(in: 1...2, using: &random) {
+            var spec = spec(errand())
+            spec.depend(onSignal: name)
+            submit(spec, within: 10_000)
+        }
+    }
+
+    // MARK: Attempts that wait
+
+    func pause() -> Errand.Pause {
+        var pause = Errand.Pause(isAny: random.chance(30))
+        if random.chance(70) {
+            for _ in 0..<Int.random(in: 1...2, using: &random) {
+                if let name = signal(), !pause.signals.contains(name) { pause.signals.append(name) }
+            }
+            if random.chance(40) { pause.tasks = awaitable.suffix(1) }
+        }
+        if pause.signals.isEmpty && pause.tasks.isEmpty || random.chance(60) {
+            pause.delay = UInt64(random.logarithmic(50...8000))
+        }
+        return pause
+    }
+
+    private func submitPausing() {
+        var errand = errand(random.chance(30) ? .stumbles : .completes)
+        errand.pauses = (0..<Int.random(in: 1...3, using: &random)).map { _ in pause() }
+        submit(spec(errand))
+    }
+
+    // MARK: The end
+
+    /// Ends what waits for a person, and for nothing else: all else has to end by itself.
+    func tidyUp() {
+        let records = world.nodes.flatMap { node in
+            StepMeter.uncounted {
+                node.look { $0.served.flatMap { $0.copy.state.tasks.filter(\.spec.isErrand) } } ?? []
+            }
+        }
+        for record in records.sorted(by: { $0.id < $1.id }) where !record.status.isFinal {
+            if record.spec.isSignal {
+                answer(record.id, signal: record.spec.unique?.key, within: 1)
+            } else if record.spec.isWait, record.spec.expiry == nil, record.openParents.isEmpty {
+                answer(record.id, within: 1)
+            } else if record.spec.plan?.pausesOnFailure == true {
+                let steps = records.filter { $0.spec.workflow?.workflow == record.id && $0.id != record.id }
+                guard steps.allSatisfy(\.status.isFinal), steps.contains(where: { $0.status != .completed })
+                else { continue }
+                cancel(record.id, within: 1)
+            }
+        }
+    }
+}
