@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 
@@ -138,7 +139,10 @@ struct SubmissionParser {
             return reader.report(
                 pointer, "must be 1...\(Limits.nameBytes) bytes without control characters, got \(quoted(type))")
         }
-        guard !type.hasPrefix(TaskSpec.reservedTypes) || TaskSpec.submittableTypes.contains(type) else {
+        guard
+            !type.hasPrefix(TaskSpec.reservedTypes) || TaskSpec.submittableTypes.contains(type)
+                || type == TaskSpec.backupType
+        else {
             return reader.report(
                 pointer,
                 "types that begin with \"\(TaskSpec.reservedTypes)\" are the cluster's own, got \(quoted(type))")
@@ -214,7 +218,9 @@ struct SubmissionParser {
                 reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
             }
         } else if spec.type == TaskSpec.nestedType {
-            if spec.delivery == .atMostOnce { reader.report("/delivery", "a task that waits for a workflow starts twice") }
+            if spec.delivery == .atMostOnce {
+                reader.report("/delivery", "a task that waits for a workflow starts twice")
+            }
             for error in WorkflowParser.errors(inNested: spec.payload, now: now, settings: settings) {
                 reader.report("/payload" + error.pointer, error.detail)
             }

@@ -236,6 +236,8 @@ struct LedgerHistory {
             history.awaited = []
             history.lease = lease.token
             history.leases.append(lease.token)
+        case .amended, .suspended, .released: break
+        case .restored: return (.resurrected, "\(id) is restored, and no client has sent a backup")
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .calledBack, .bound:
             break
@@ -443,6 +445,10 @@ struct LedgerHistory {
         case .bound(let bindings):
             fold(17)
             for binding in bindings { fold(binding.task.low) }
+        case .amended: fold(28)
+        case .suspended: fold(29)
+        case .released: fold(30)
+        case .restored: fold(40)
         case .cancelRequested: fold(9)
         case .amended(_, let change):
             fold(24)
