@@ -91,6 +91,7 @@ extension TaskOwner {
         // Those that are known take no room: it is only worth looking for them if all together do not fit.
         if shortage(for: specs, in: index, at: now) != nil {
             let new = zip(specs, ids).filter { known($0, $1, in: index, at: now) == nil }.map(\.0)
+                .filter { !hasSignal($0, in: index, at: now) }
             if !new.isEmpty, let shortage = shortage(for: new, in: index, at: now) { throw shortage }
         }
         var decisions: [KeyedDecision] = []
