@@ -20,7 +20,8 @@ extension ErrandChecker {
                 switch unique.until {
                 case .start: isOpen && !other.wasLeased && other.payload.count < unique.size ?? .max
                 case .end: isOpen
-                case .period(let time): areWithin(time, other.taken + Errand.all(in: acceptance.spec.payload).map(\.number))
+                case .period(let time):
+                    areWithin(time, other.taken + Errand.all(in: acceptance.spec.payload).map(\.number))
                 }
             if counts { throw wrong(.uniqueTwice, "\(acceptance.id) is accepted, and \(id) has the key \(unique.key)") }
         }
@@ -67,7 +68,8 @@ extension ErrandChecker {
             let target: SubmittedErrands.Target = name.map { .signal($0) } ?? .task(id)
             for (_, event) in course.ends {
                 guard let given = Self.answer(in: event),
-                    !sent.answers.contains(where: { $0.target == target && $0.bytes == given && $0.isRecorded != false })
+                    !sent.answers.contains(where: { $0.target == target && $0.bytes == given && $0.isRecorded != false }
+                    )
                 else { continue }
                 throw wrong(.falseSignal, "\(id) has ended with an answer of \(given ?? 0) bytes that nobody has given")
             }
@@ -77,7 +79,8 @@ extension ErrandChecker {
             let ends = courses[id]?.ends.filter { $0.kind == status.name } ?? []
             let isOwn = ends.contains { Self.answer(in: $0.event) == .some(answer.bytes) }
             guard ends.isEmpty || answer.isRecorded == true && !isOwn else { continue }
-            throw wrong(.falseSignal, "a client was told that \(id) is \(status.name), by its answer or before; it is not")
+            throw wrong(
+                .falseSignal, "a client was told that \(id) is \(status.name), by its answer or before; it is not")
         }
     }
 

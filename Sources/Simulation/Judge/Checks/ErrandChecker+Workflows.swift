@@ -21,7 +21,8 @@ extension ErrandChecker {
     }
 
     /// - Parameter course: of the task, after the event.
-    mutating func take(ofWorkflow event: LedgerEvent, _ position: Int, _ id: TaskID, _ course: Course) throws(Violation) {
+    mutating func take(ofWorkflow event: LedgerEvent, _ position: Int, _ id: TaskID, _ course: Course) throws(Violation)
+    {
         guard let part = course.spec.workflow else { return }
         let root = part.workflow
         var workflow = workflows[root] ?? Workflow()
@@ -50,7 +51,8 @@ extension ErrandChecker {
         for id in ids where courses[id]?.spec.isWorkflow == true && isAllSeen(of: id) {
             let (told, mends) = (sent.workflows[id] ?? .init(), workflows[id]?.mends ?? 0)
             guard mends < told.mendsDone || mends > told.mendsAsked else { continue }
-            throw wrong(.wishUndone, "\(id) was mended \(mends) times; \(told.mendsDone) of \(told.mendsAsked) were answered")
+            throw wrong(
+                .wishUndone, "\(id) was mended \(mends) times; \(told.mendsDone) of \(told.mendsAsked) were answered")
         }
     }
 
@@ -74,7 +76,8 @@ extension ErrandChecker {
         guard let sentAt = name.flatMap({ sent.sentAt[$0] }), workflow.mends == 0,
             let began = world.observations.runs(of: id).first?.began, isShorter(began - sentAt, than: patience)
         else { return }
-        throw wrong(.tooEarly, "\(id) starts after \((began - sentAt).milliseconds) of \(patience) ms without \(awaited)")
+        throw wrong(
+            .tooEarly, "\(id) starts after \((began - sentAt).milliseconds) of \(patience) ms without \(awaited)")
     }
 
     private func checkParents(of id: TaskID, _ course: Course, _ workflow: Workflow) throws(Violation) {
@@ -98,7 +101,9 @@ extension ErrandChecker {
         return nil
     }
 
-    private func endProblem(of root: TaskID, _ workflow: Workflow, _ status: TaskStatus, _ plan: WorkflowPlan) -> String? {
+    private func endProblem(of root: TaskID, _ workflow: Workflow, _ status: TaskStatus, _ plan: WorkflowPlan)
+        -> String?
+    {
         let completed = workflow.steps.filter { courses[$0]?.end?.kind == "completed" }
         let isComplete = workflow.steps.allSatisfy { holds($0, in: workflow) }
         guard (status == .completed) == isComplete else {

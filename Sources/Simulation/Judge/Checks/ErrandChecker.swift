@@ -158,7 +158,8 @@ struct ErrandChecker {
             let before = runs.first(where: { $0.token == paused }), let since = before.ended
         else { return }
         if !isMet, isShorter(run.began - since, than: suspension.delay ?? Limits.horizonMilliseconds) {
-            throw wrong(.tooEarly, "\(id) goes on under \(token) after \((run.began - since).milliseconds) ms of a pause")
+            throw wrong(
+                .tooEarly, "\(id) goes on under \(token) after \((run.began - since).milliseconds) ms of a pause")
         }
         guard run.checkpoint == before.checkpoint + 1 else {
             throw wrong(.checkpointLost, "\(id) has the checkpoint \(run.checkpoint) after that of \(paused)")
@@ -172,8 +173,10 @@ struct ErrandChecker {
     }
 
     private func check(_ outcome: ParentOutcome, of parent: TaskID, toldTo child: TaskID) throws(Violation) {
-        guard let course = courses[parent], isAllSeen(of: parent) || course.spec.workflow == nil
-            && course.end != nil
+        guard let course = courses[parent],
+            isAllSeen(of: parent)
+                || course.spec.workflow == nil
+                    && course.end != nil
         else { return }
         if outcome.end == .lost, !plan.hasRedis || answers.isRegistryEmptied(), answers.isHandedOver(parent) { return }
         let fits = course.ends.contains { kind, event in

@@ -131,7 +131,7 @@ struct LedgerHistory {
                     lease: record.lease?.token, leases: [],
                     end: record.status.isFinal ? (record.finalToken, "earlier") : nil, run: record.run)
                 inherited.insert(id)
-            tasks[id]?.note(record.spec)
+                tasks[id]?.note(record.spec)
             }
             return nil
         }
@@ -236,7 +236,6 @@ struct LedgerHistory {
             history.awaited = []
             history.lease = lease.token
             history.leases.append(lease.token)
-        case .amended, .suspended, .released: break
         case .restored: return (.resurrected, "\(id) is restored, and no client has sent a backup")
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .calledBack, .bound:
@@ -253,7 +252,10 @@ struct LedgerHistory {
             }
             return end(&history, id, token, "completed")
         case .failed(_, let token, _, _, _):
-            guard history.lease == token || history.end != nil || history.isHeld && history.lease == nil || isUnsure(id, history) else {
+            guard
+                history.lease == token || history.end != nil || history.isHeld && history.lease == nil
+                    || isUnsure(id, history)
+            else {
                 return (.staleFailure, "\(id) is failed by \(token), and \(Self.text(history.lease)) has the lease")
             }
             return end(&history, id, token, "failed")
@@ -372,7 +374,7 @@ struct LedgerHistory {
 
     private static func isNovel(_ event: LedgerEvent, _ history: History) -> Bool {
         switch event {
-        case .amended, .suspended, .released: true
+        case .amended, .suspended, .released, .restored: true
         case .accepted(let acceptance): acceptance.spec.needsNewWords
         case .retried: history.isWorkflow
         default: false
@@ -445,9 +447,6 @@ struct LedgerHistory {
         case .bound(let bindings):
             fold(17)
             for binding in bindings { fold(binding.task.low) }
-        case .amended: fold(28)
-        case .suspended: fold(29)
-        case .released: fold(30)
         case .restored: fold(40)
         case .cancelRequested: fold(9)
         case .amended(_, let change):
