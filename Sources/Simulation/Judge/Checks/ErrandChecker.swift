@@ -60,7 +60,7 @@ struct ErrandChecker {
     }
 
     mutating func violation() -> Violation? {
-        do {
+        do throws(Violation) {
             for (ledger, history) in inspector.histories.sorted(by: { $0.key < $1.key }) {
                 for (position, entry) in history.errands.enumerated() { try take(entry, position, in: ledger) }
             }

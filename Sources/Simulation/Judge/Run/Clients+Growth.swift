@@ -52,7 +52,7 @@ extension Clients {
                 submissions.workflows.added(addition)
                 report(.added(addition))
             // They are there already, or it has ended.
-            case .success(.taken), .success(.over): break
+            case .success(.taken), .success(.over), .success(.tooLarge): break
             case .success(.refused), .success(.unknownTaskTypes), .failure, nil: again()
             }
         }
