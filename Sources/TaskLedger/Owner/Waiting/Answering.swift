@@ -43,8 +43,9 @@ extension TaskOwner {
     /// Whether a task stands for this signal already. A full node has to take its value: its tasks may all be waiting for it.
     func hasSignal(_ spec: TaskSpec, in index: Int, at now: Instant) -> Bool {
         guard spec.isSignal, let lane = spec.orderingKey else { return false }
-        return ledgers[index].primary.state.lastTask(of: lane) != nil
-            || ledgers[index].primary.state.keys[Uniqueness.holder(of: lane)].map { $0.until > now } ?? false
+        if ledgers[index].primary.state.lastTask(of: lane) != nil { return true }
+        guard let held = ledgers[index].primary.state.keys[Uniqueness.holder(of: lane)] else { return false }
+        return held.until > now && mayKnowValue(of: held.task, in: index)
     }
 
     /// Before its value is recorded: a key that names an open signal does no harm, a value without its key is lost.

@@ -70,7 +70,7 @@ extension TaskOwner {
     }
 
     /// Without a registry a signal that had to make room is gone: its name is free.
-    private func mayKnowValue(of signal: TaskID, in index: Int) -> Bool {
+    func mayKnowValue(of signal: TaskID, in index: Int) -> Bool {
         settings.hasRegistry || signal.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
             || ledgers[index].primary.state.has(signal)
     }
