@@ -6,7 +6,7 @@ import ApusTaskLedger
 /// - No task is accepted while another one of its key could take its request in.
 /// - A payload that was acknowledged is in the task that the answer names, and in no other. One that was refused is in none.
 /// - A task that waits for a client ends with what one of them has sent. Only that one is told that it was recorded.
-/// - A signal has one task, unless that expires.
+/// - A signal has one task, unless that expires, or is forgotten where there is no registry.
 extension ErrandChecker {
     /// Less than a home remembers a request without an idempotency key.
     private static let repetitionTime = Duration.seconds(20)
@@ -62,15 +62,20 @@ extension ErrandChecker {
         for id in ids {
             guard let course = courses[id], course.spec.isWait else { continue }
             let name = course.spec.unique?.key
-            if let name, course.end?.kind != "expired", let other = signals.updateValue(id, forKey: name) {
+            if let name, course.end?.kind != "expired", let other = signals.updateValue(id, forKey: name),
+                plan.hasRedis || !answers.isHandedOver(other) && !answers.isHandedOver(id)
+            {
                 throw wrong(.falseSignal, "the \(name) is \(other), and \(id) as well")
             }
             let target: SubmittedErrands.Target = name.map { .signal($0) } ?? .task(id)
+            // The answer to a step may be recorded in one run, and its client be told of the next.
+            let possible = sent.answers.filter {
+                $0.target == target && ($0.isRecorded != false || course.ends.count > 1)
+            }
             for (_, event) in course.ends {
-                guard let given = Self.answer(in: event),
-                    !sent.answers.contains(where: { $0.target == target && $0.bytes == given && $0.isRecorded != false }
-                    )
-                else { continue }
+                guard let given = Self.answer(in: event), !possible.contains(where: { $0.bytes == given }) else {
+                    continue
+                }
                 throw wrong(.falseSignal, "\(id) has ended with an answer of \(given ?? 0) bytes that nobody has given")
             }
         }

@@ -126,8 +126,8 @@ final class Inspector: @unchecked Sendable {
     private func checkRoom(of served: ServedLedger, at node: Int) -> Violation? {
         let id = served.copy.id
         // With a key shard a ledger gets what another one has taken.
-        if let limit = world.settings.maxKeyBytes, let ledgers = stage.view?.ledgers.count,
-            served.copy.state.keys.cost > limit * max(1, ledgers)
+        if let limit = world.settings.maxKeyBytes, let view = stage.view,
+            served.copy.state.keys.cost > limit * max(1, fillers(in: view))
         {
             return Violation(
                 .unbounded, "the keys of \(id) at node \(node) take \(served.copy.state.keys.cost) bytes", at: world.now
@@ -140,6 +140,11 @@ final class Inspector: @unchecked Sendable {
             .unbounded,
             "\(id) at node \(node) keeps \(served.archivedCount) outcomes that Redis has, and that may be forgotten",
             at: world.now)
+    }
+
+    /// How many ledgers may have taken keys up to the bound. Errands fill each one soon, also one that is deleted since.
+    private func fillers(in view: View) -> Int {
+        histories.values.allSatisfy(\.errands.isEmpty) ? view.ledgers.count : Int(view.nextLedger.rawValue) - 1
     }
 
     /// With the end of a workflow its steps may be forgotten.

@@ -158,7 +158,7 @@ package struct PlanOption: Sendable {
                 in: 0...20),
             PlanOption(
                 "errands", "uses a minute of unique keys, answers, signals, pauses, groups and mending",
-                [(0, 55), (12, 30), (40, 15)], in: 0...10_000),
+                [(0, 60), (12, 30), (40, 10)], in: 0...10_000),
             PlanOption("looks", "lookups, waits and cancellations a minute", [(10, 40), (30, 60)], in: 0...10_000),
         ]
         + TaskStyle.allCases.map { style in

@@ -102,7 +102,8 @@ final class ErrandClients: @unchecked Sendable {
             spec.unique = unique
             spec.orderingKey = Uniqueness.lane(BodyDigest(high: plan.seed, low: UInt64(place)))
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
-            if random.chance(50) {
+            // Without one it leaves a mark, whose size a home only estimates.
+            if random.chance(50) || plan.options["keyroom"] > 0 {
                 spec.idempotency = TaskSpec.Idempotency(
                     key: "errand \(errand.number)", body: BodyDigest(high: 1, low: 2))
             }
