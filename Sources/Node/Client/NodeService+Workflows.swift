@@ -107,13 +107,14 @@ extension NodeService {
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage {
         let snapshot = try await find(task, wait: .zero).get()
-        guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow else {
+        guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
+            await !isTooOldForPages(snapshot.owner)
+        else {
             let own = zip(snapshot.spec.dependencies.parents, snapshot.parents)
             return ParentPage(parents: own.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
         }
         let (page, _, _) = try await ownersWord(on: root) { workflow, owner -> ParentPage?? in
             guard !workflow.status.isFinal else { return .some(nil) }
-            guard await node.canAsk(owner) else { return nil }
             let question = ParentPageRequest(task: task, cursor: cursor)
             let answer = await node.call(.pagedParents, question, at: owner, within: .seconds(2))
             let told: ParentPage?? = node.value(of: answer, at: .question, "the owner of a workflow is asked again")
@@ -122,6 +123,14 @@ extension NodeService {
         }
         guard let page else { throw .expired }
         return page
+    }
+
+    /// An owner of 1f272f2 tells a callback of 100 steps, as it always has.
+    private func isTooOldForPages(_ owner: NodeName?) async -> Bool {
+        guard let owner, owner != node.name, (settings?.vocabulary ?? 0) < Limits.vocabularyOfWaits,
+            case .success(let status) = await node.call(.status, (), at: owner, within: .seconds(2))
+        else { return false }
+        return status.vocabulary < Limits.vocabularyOfWaits
     }
 
     private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
