@@ -124,7 +124,7 @@ final class Clients: @unchecked Sendable {
     }
 
     func begin() {
-        for operation in plan.operations {
+        for operation in plan.operations where operation.kind != .errand {
             world.after(.milliseconds(Int64(operation.at))) { [self] in carryOut(operation) }
         }
     }
@@ -173,6 +173,7 @@ final class Clients: @unchecked Sendable {
         case .schedule: changeSchedule(operation)
         case .subscribe: changeSubscription(operation)
         case .publish: publish(operation)
+        case .errand: break
         }
     }
 
