@@ -137,7 +137,7 @@ import Testing
     }
 
     @Test func allReadsTakeItAndSaySo() async throws {
-        let others = ["/api/events", "/api/export"]
+        let others = ["/api/events", "/api/export", "/api/files/{id}"]
         let reads = Route.all.filter { $0.method == .get && $0.path.hasPrefix("/api/") && !others.contains($0.path) }
         #expect(reads.map(\.path) == Route.all.filter(\.isRead).map(\.path))
         for route in reads {

@@ -15,7 +15,7 @@ import Testing
     func what_no_owner_tells_is_said_of_a_workflow(untold: Untold, reading: Int, changing: Int) async throws {
         api.service.update { $0.workflow = .failure(untold) }
         #expect(try await api(.get, path).status == reading)
-        for answer in [try await api(.delete, path), try await api(.post, path + "/tasks")] {
+        for answer in [try await api(.delete, path), try await api(.post, path + "/tasks", body: "{}")] {
             #expect(answer.status == changing)
             #expect(try answer.problem().detail.contains("workflow"))
         }

@@ -20,7 +20,7 @@ extension Route {
                 ]),
             handler: { try await $0.retryWorkflow($1) }),
         Route(
-            method: .get, path: "/api/tasks/{id}/parents", scope: .task,
+            method: .get, path: "/api/tasks/{id}/parents", scope: .task, patterns: .task,
             operation: Operation(
                 id: "getParents", summary: "How the tasks ended that one has waited for, however many they are.",
                 parameters: [.id, .query("cursor", Schemas.uuid, "next_cursor of the page before.")],
