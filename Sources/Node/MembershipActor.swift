@@ -140,6 +140,8 @@ actor MembershipActor {
 
     func handle(_ event: Membership.Event) {
         guard !isStopped else { return }
+        // The registry names seeds to a node that is alone. Its gossip would take the name back from who is being asked.
+        if case .join = event, awaitsWord, node.views.successor != nil { return }
         var effects: [Membership.Effect] = []
         machine.handle(event, at: node.now, into: &effects)
         for effect in effects { carryOut(effect) }

@@ -27,6 +27,9 @@ extension ViewKeeper {
             switch result {
             case .success(let answer) where answer.peer == successor.id:
                 stopAsReplaced(by: successor.id, at: successor.profile.peer)
+            case _ where self.successor?.id != successor.id:
+                // A later view has come meanwhile: it may have started anew.
+                lookForSuccessor()
             case .failure(let error) where error != .unreachable(.connectionRefused) && isPatient:
                 // A packet may have been lost. Once a majority gives it up, a view comes without it.
                 _ = node.scheduler.schedule(after: Limits.viewTick) { self.lookForSuccessor() }
