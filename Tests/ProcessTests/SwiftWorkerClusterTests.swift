@@ -165,6 +165,7 @@ extension ProcessTests {
                     options.expiresAt = Date()
                     options.callbackURL = "http://127.0.0.1:1"
                     options.isAtMostOnce = true
+                    options.unique = .keep("row")
                     let names = try JSONDecoder().decode([String: AnyJSON].self, from: JSONEncoder().encode(options))
                         .keys
                     let page = try await client.call("GET", "/openapi.json")

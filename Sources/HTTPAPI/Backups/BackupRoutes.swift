@@ -36,7 +36,7 @@ extension Route {
                     .flag("keep_settings", "Passes over the lines of settings."),
                     .flag("foreign", "Also takes in tasks of this cluster that it has forgotten long ago."),
                 ],
-                body: "BackupLine", takesLines: true,
+                body: "BackupLine", isBodyOptional: true, takesLines: true,
                 answers: [.init(status: 200, description: "What was taken in.", schema: "Restored")],
                 problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .unavailable]),
             handler: { try await $0.restore($1) }),

@@ -76,7 +76,11 @@ extension ProcessTests {
                 let (node, other) = (cluster.nodes[0], cluster.nodes[2])
                 let disk = try #require(cluster.smallDisk)
                 let ballast = disk.outside + "/ballast"
-                try Data(count: try disk.freeBytes).write(to: URL(filePath: ballast))
+                // The node may take a block between the look and the write: so this writes until the disk refuses.
+                try Data().write(to: URL(filePath: ballast))
+                let file = try FileHandle(forWritingTo: URL(filePath: ballast))
+                #expect(throws: (any Error).self) { try file.write(contentsOf: Data(count: Self.megabytes << 20)) }
+                try file.close()
                 #expect(try disk.freeBytes == 0)
                 for _ in 0..<3 {
                     try await other.kill()
