@@ -36,7 +36,6 @@ import decimal
 import difflib
 import enum
 import functools
-import http.client
 import importlib
 import inspect
 import json
@@ -1719,7 +1718,7 @@ class _Address(typing.NamedTuple):
     #: Below which the proxy has the node.
     path: str
     is_secure: bool
-    #: Who asks: the login of a proxy, which then has to add a token itself, or else the token.
+    #: `Host`, and who asks: the login of a proxy, which then has to add a token itself, or else the token.
     headers: dict[str, str]
 
     @classmethod
@@ -1732,7 +1731,10 @@ class _Address(typing.NamedTuple):
         headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if parts.username else {}
         if token:
             headers.setdefault("Authorization", f"Bearer {token}")
-        return cls(parts.hostname, parts.port or (443 if is_secure else 80), parts.path.rstrip("/"), is_secure, headers)
+        host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname.encode("idna").decode()
+        usual = 443 if is_secure else 80
+        headers["Host"] = host if parts.port in (None, usual) else f"{host}:{parts.port}"
+        return cls(parts.hostname, parts.port or usual, parts.path.rstrip("/"), is_secure, headers)
 
     @property
     def name(self) -> str:
@@ -1745,17 +1747,108 @@ def _tls() -> ssl.SSLContext:
     return ssl.create_default_context()
 
 
-class _Connection(http.client.HTTPConnection):
+class _Answer(typing.NamedTuple):
+    status: int
+    retry_after: str | None
+    body: bytes
+    #: Its connection takes no further request.
+    is_last: bool
+
+
+class _Reader:
+    """Reads one answer in HTTP/1.1 from what a connection brings, for threads and for event loops.
+
+    `http.client` needs more than twice the processor time for a submission, and sends it in two packets.
+    """
+
+    STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
+    #: Of a head, or of the line before a chunk.
+    HEAD_BYTES = 1 << 16
+
+    def __init__(self, method: str) -> None:
+        self.method = method
+        self.received = bytearray()
+        self.has_ended = False
+        self.steps = self.answer()
+
+    def take(self, data: bytes) -> _Answer | None:
+        """No data: the connection has ended. None: there is more to come. Raises `ConnectionError` if there will be no answer."""
+        self.received += data
+        self.has_ended = not data
+        try:
+            next(self.steps)
+        except StopIteration as end:
+            return typing.cast(_Answer, end.value)
+        if not data:
+            raise ConnectionResetError("it has closed the connection")
+        return None
+
+    def answer(self) -> collections.abc.Generator[None, None, _Answer]:
+        status = 100
+        while status < 200:
+            first, *lines = (yield from self.until(b"\r\n\r\n")).split(b"\r\n")
+            if not (found := self.STATUS.match(first)):
+                raise ConnectionError(f"its answer is no HTTP: {first[:80]!r}")
+            status = int(found[2])
+        told = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
+        connection = told.get(b"connection", b"").lower()
+        is_last = b"close" in connection or found[1] == b"0" and b"keep-alive" not in connection
+        if self.method == "HEAD" or status in (204, 304):
+            body = b""
+        elif b"chunked" in told.get(b"transfer-encoding", b"").lower():
+            body = yield from self.chunks()
+        elif b"content-length" in told:
+            body = yield from self.exactly(self.length(told[b"content-length"], 10))
+        else:
+            while not self.has_ended:
+                yield
+            body, is_last = bytes(self.received), True
+        return _Answer(status, told.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.received))
+
+    def chunks(self) -> collections.abc.Generator[None, None, bytes]:
+        chunks = []
+        while size := self.length((yield from self.until(b"\r\n")).partition(b";")[0].strip(), 16):
+            chunks.append((yield from self.exactly(size + 2))[:-2])
+        while (yield from self.until(b"\r\n")):
+            pass
+        return b"".join(chunks)
+
+    def until(self, end: bytes) -> collections.abc.Generator[None, None, bytes]:
+        while (place := self.received.find(end, 0, self.HEAD_BYTES)) < 0:
+            if len(self.received) >= self.HEAD_BYTES:
+                raise ConnectionError(f"its answer is no HTTP: {bytes(self.received[:80])!r}")
+            yield
+        text = bytes(self.received[:place])
+        del self.received[:place + len(end)]
+        return text
+
+    def exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
+        while len(self.received) < count:
+            yield
+        text = bytes(memoryview(self.received)[:count])
+        del self.received[:count]
+        return text
+
+    @staticmethod
+    def length(text: bytes, base: int) -> int:
+        with contextlib.suppress(ValueError):
+            if text.isalnum():
+                return int(text, base)
+        raise ConnectionError(f"its answer has no length: {text[:80]!r}")
+
+
+class _Connection:
     """To one node, for one thread."""
 
     def __init__(self, address: _Address) -> None:
-        super().__init__(address.host, address.port)
         self.address = address
+        self.sock: socket.socket | None = None
+        self.timeout: float | None = None
         self.is_cut = False
 
-    def connect(self) -> None:
+    def connect(self) -> socket.socket:
         failure = OSError("it has no address")
-        for family, kind, protocol, _, address in socket.getaddrinfo(self.host, self.port, type=socket.SOCK_STREAM):
+        for family, kind, protocol, _, address in socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM):
             with _forks.lock:
                 self.sock = socket.socket(family, kind, protocol)
                 _forks.sockets.add(self.sock)
@@ -1767,14 +1860,29 @@ class _Connection(http.client.HTTPConnection):
                 self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if self.address.is_secure:
                     with _forks.lock:
-                        secure = self.sock = _tls().wrap_socket(self.sock, server_hostname=self.host, do_handshake_on_connect=False)
+                        secure = self.sock = _tls().wrap_socket(self.sock, server_hostname=self.address.host, do_handshake_on_connect=False)
                         _forks.sockets.add(secure)
                     secure.do_handshake()
-                return
+                return self.sock
             except OSError as error:
-                self.sock.close()
+                self.close()
                 failure = error
         raise failure
+
+    def ask(self, method: str, request: bytes) -> _Answer:
+        opened = self.sock or self.connect()
+        opened.sendall(request)
+        reader = _Reader(method)
+        while (answer := reader.take(opened.recv(1 << 16))) is None:
+            pass
+        if answer.is_last:
+            self.close()
+        return answer
+
+    def close(self) -> None:
+        opened, self.sock = self.sock, None
+        if opened:
+            opened.close()
 
     def cut(self) -> None:
         """Has whoever waits for it go on at once. From any thread, and from signal handlers."""
@@ -1859,10 +1967,19 @@ def _quoted(text: str) -> str:
     return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in _text(text).encode()) + '"'
 
 
-def _head(address: _Address, path: str, body: bytes | None, headers: dict[str, str] | None) -> tuple[str, dict[str, str]]:
-    """The target and the headers of a request."""
-    headers = address.headers | ({"Content-Type": "application/json"} if body else {}) | (headers or {})
-    return address.path + urllib.parse.quote(path, safe=string.punctuation), headers
+def _head(address: _Address, method: str, path: str, headers: dict[str, str]) -> bytes:
+    """A request up to the length of its body."""
+    target = urllib.parse.quote(address.path + path, safe=string.punctuation)
+    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
+    for line in lines:
+        if "\r" in line or "\n" in line:
+            raise ValueError(f"a line of a request must not have a line break: {line!r}")
+    return "\r\n".join(lines).encode()
+
+
+def _request(address: _Address, method: str, path: str, body: bytes | None, headers: dict[str, str] | None) -> bytes:
+    head = _head(address, method, path, ({"Content-Type": "application/json"} if body else {}) | (headers or {}))
+    return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body or b""), body or b"")
 
 
 class _Nodes(_Addresses):
@@ -1879,9 +1996,9 @@ class _Nodes(_Addresses):
         if held is None or held.address != address:
             self.drop()
             held = self.local.held = _Connection(address)
-        held.timeout = timeout
-        if held.sock:
+        if held.sock and held.timeout != timeout:
             held.sock.settimeout(timeout)
+        held.timeout = timeout
         return held
 
     def drop(self) -> None:
@@ -1902,19 +2019,15 @@ class _Nodes(_Addresses):
         node = self.current
         address = self.addresses[node]
         try:
-            connection = self.connection(timeout)
-            target, headers = _head(address, path, body, headers)
-            connection.request(method, target, body, headers)
-            response = connection.getresponse()
-            text = response.read()
-        except (OSError, http.client.HTTPException) as error:
+            answer = self.connection(timeout).ask(method, _request(address, method, path, body, headers))
+        except OSError as error:
             self.fail(node)
             raise Unavailable(f"{address.name}: {error or type(error).__name__}") from error
         except BaseException:
             # Nobody may get the answer that is still to come.
             self.drop()
             raise
-        return self.read(node, response.status, response.getheader("Retry-After"), text, wants)
+        return self.read(node, answer.status, answer.retry_after, answer.body, wants)
 
     def ask(
         self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, wants: dict[str, type] | None = None,

@@ -5,32 +5,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import re
 import typing
 
 import apus
 
 A = typing.TypeVar("A")
-_HEAD = re.compile(rb"HTTP/1\.[01] (\d\d\d)[^\r\n]*\r\n(.*?)\r\n\r\n", re.DOTALL)
 
 
 class Cut(Exception):
     """The answer is not wanted any more."""
 
 
-class Answer(typing.NamedTuple):
-    status: int
-    headers: dict[bytes, bytes]
-    body: bytes
-
-
 class _Exchange(asyncio.Protocol):
     """One connection, which has one question at a time."""
 
     def __init__(self) -> None:
-        self.received = bytearray()
-        self.answer: asyncio.Future[Answer] | None = None
-        self.head: re.Match[bytes] | None = None
+        self.reader = apus._Reader("POST")
+        self.answer: asyncio.Future[apus._Answer] | None = None
         self.is_closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -41,53 +32,22 @@ class _Exchange(asyncio.Protocol):
         if self.answer and not self.answer.done():
             self.answer.set_exception(error or ConnectionResetError("it has closed the connection"))
 
+    def eof_received(self) -> None:
+        self.is_closed = True
+        self.data_received(b"")
+
     def data_received(self, data: bytes) -> None:
-        self.received += data
         if not self.answer or self.answer.done():
             # Nobody has asked for that.
             return self.transport.abort()
         try:
-            answer = self._read()
-        except ValueError:
-            return self.transport.abort()
+            answer = self.reader.take(data)
+        except ConnectionError as error:
+            return self.answer.set_exception(error)
         if answer:
-            self.received.clear()
+            self.reader = apus._Reader("POST")
+            self.is_closed = self.is_closed or answer.is_last
             self.answer.set_result(answer)
-
-    def _read(self) -> Answer | None:
-        """None: there is more to come."""
-        head = _HEAD.match(self.received)
-        if not head:
-            return None
-        headers = dict(_split(line) for line in head[2].split(b"\r\n") if line)
-        if headers.get(b"connection", b"").lower() == b"close":
-            self.is_closed = True
-        status, begin = int(head[1]), head.end()
-        if b"chunked" in headers.get(b"transfer-encoding", b"").lower():
-            body = _chunks(self.received, begin)
-            return None if body is None else Answer(status, headers, body)
-        length = int(headers.get(b"content-length", b"0"))
-        end = begin + length
-        return Answer(status, headers, bytes(self.received[begin:end])) if len(self.received) >= end else None
-
-
-def _split(line: bytes) -> tuple[bytes, bytes]:
-    name, _, value = line.partition(b":")
-    return name.strip().lower(), value.strip()
-
-
-def _chunks(text: bytearray, place: int) -> bytes | None:
-    """None: the last one has not come yet."""
-    chunks: list[bytes] = []
-    while (end := text.find(b"\r\n", place)) >= 0:
-        size = int(text[place:end].split(b";")[0], 16)
-        place = end + 2 + size + 2
-        if len(text) < place:
-            return None
-        if not size:
-            return b"".join(chunks)
-        chunks.append(bytes(text[end + 2:end + 2 + size]))
-    return None
 
 
 class Link:
@@ -119,9 +79,7 @@ class Link:
 
     def request(self, address: apus._Address, path: str, body: bytes) -> bytes:
         if self.head[:2] != (address, path):
-            target, headers = apus._head(address, path, b"{}", self.headers)
-            lines = [f"POST {target} HTTP/1.1", *(f"{name}: {value}" for name, value in ({"Host": address.name} | headers).items())]
-            self.head = address, path, "\r\n".join(lines).encode()
+            self.head = address, path, apus._head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
         return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self.head[2], len(body), body)
 
     async def ask(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
@@ -148,7 +106,7 @@ class Link:
             self.deadline = loop.time() + timeout
             self.timer = self.timer or loop.call_later(1, self.look)
             exchange.transport.write(self.request(address, path, body))
-            status, told, text = await answer
+            status, retry_after, text, _ = await answer
         except (OSError, asyncio.TimeoutError) as error:
             self.close()
             self.nodes.fail(node)
@@ -162,7 +120,7 @@ class Link:
         if status < 300:
             with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
                 return read(text.decode())
-        self.nodes.read(node, status, told.get(b"retry-after", b"").decode("latin-1"), text, None)
+        self.nodes.read(node, status, retry_after, text, None)
         self.nodes.fail(node)
         raise apus.Unavailable(f"{address.name} has given an answer that no node gives: {text[:200]!r}")
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import collections.abc
-import http.client
-import io
 import os
 import time
 import typing
@@ -59,10 +57,7 @@ class _AsyncNodes(apus._Addresses):
         super()._renew()
         self.idle: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[typing.Any, typing.Any]] = weakref.WeakKeyDictionary()
 
-    async def exchange(self, address: apus._Address, method: str, path: str, body: bytes | None, headers: dict[str, str] | None) -> tuple[
-        int, str | None, bytes,
-    ]:
-        """Status, `Retry-After` and text."""
+    async def exchange(self, address: apus._Address, method: str, request: bytes) -> apus._Answer:
         loop = asyncio.get_running_loop()
         if loop not in self.idle:
             idle: list[tuple[apus._Address, asyncio.StreamReader, asyncio.StreamWriter]] = []
@@ -78,27 +73,15 @@ class _AsyncNodes(apus._Addresses):
             opened = getattr(writer.get_extra_info("socket"), "_sock", None)
             if opened:
                 apus._forks.sockets.add(opened)
-        is_whole = False
+        answer = None
         try:
-            target, sent = apus._head(address, path, body, headers)
-            sent |= {"Host": address.name, "Content-Length": f"{len(body or b'')}"}
-            writer.write("\r\n".join([f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in sent.items()), "", ""]).encode())
-            writer.write(body or b"")
-            first, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")
-            told = http.client.parse_headers(io.BytesIO(rest))
-            length = told.get("Content-Length")
-            if told.get("Transfer-Encoding", "").lower() == "chunked":
-                text = b""
-                while size := int((await reader.readline()).split(b";")[0], 16):
-                    text += (await reader.readexactly(size + 2))[:-2]
-                while (await reader.readline()).strip():
-                    pass
-            else:
-                text = await (reader.read() if length is None else reader.readexactly(int(length)))
-            is_whole = told.get("Connection", "").lower() != "close" and (length is not None or "Transfer-Encoding" in told)
-            return int(first.split()[1]), told.get("Retry-After"), text
+            writer.write(request)
+            reading = apus._Reader(method)
+            while (answer := reading.take(await reader.read(1 << 16))) is None:
+                pass
+            return answer
         finally:
-            if is_whole:
+            if answer and not answer.is_last:
                 idle.append((address, reader, writer))
             else:
                 writer.close()
@@ -110,12 +93,13 @@ class _AsyncNodes(apus._Addresses):
         apus._forks.notice()
         node = self.current
         address = self.addresses[node]
+        request = apus._request(address, method, path, body, headers)
         try:
-            answer = await asyncio.wait_for(self.exchange(address, method, path, body, headers), timeout)
-        except (OSError, EOFError, ValueError, IndexError, asyncio.TimeoutError, asyncio.LimitOverrunError, http.client.HTTPException) as error:
+            answer = await asyncio.wait_for(self.exchange(address, method, request), timeout)
+        except (OSError, asyncio.TimeoutError) as error:
             self.fail(node)
             raise apus.Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from error
-        return self.read(node, *answer, wants)
+        return self.read(node, answer.status, answer.retry_after, answer.body, wants)
 
     async def ask(
         self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, wants: dict[str, type] | None = None,
