@@ -15,9 +15,7 @@ extension Membership {
     ) {
         guard rumor.subject == own.id else {
             if rumor.subject.generation > own.id.generation {
-                if rumor.state.isLiving || !outlive(rumor.subject, into: &effects) {
-                    noticeRival(rumor.subject, isItself: false, at: now, into: &effects)
-                }
+                hearOfLater(rumor, at: now, into: &effects)
             } else if rumor.state.isLiving {
                 corrections.append(ownRumor)
             }
@@ -36,6 +34,13 @@ extension Membership {
             corrections.append(ownRumor)
         case .dead, .left:
             condemn(by: teller, into: &effects)
+        }
+    }
+
+    /// The rumor is of a later generation of this node's name.
+    mutating func hearOfLater(_ rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
+        if rumor.state.isLiving || !outlive(rumor.subject, into: &effects) {
+            noticeRival(rumor.subject, isItself: false, at: now, into: &effects)
         }
     }
 

@@ -19,7 +19,7 @@ extension Membership {
         guard sender.name != own.id.name else { return meetRival(message, from: address, at: now, into: &effects) }
         var index = table.index(of: sender.name)
         if let index, isOver(sender, index) {
-            return answerFormer(message, known: table.rows[index], from: address, into: &effects)
+            return answerFormer(message, known: table.rows[index], from: address, at: now, into: &effects)
         }
         let isStranger = index.map { table.rows[$0].id.generation != sender.generation } ?? true
         let needsState = table.livingCount == 0 || awaitsWelcome && isStranger
@@ -70,9 +70,14 @@ extension Membership {
     }
 
     private mutating func answerFormer(
-        _ message: GossipMessage, known: MemberRecord, from address: Address, into effects: inout [Effect]
+        _ message: GossipMessage, known: MemberRecord, from address: Address, at now: Instant,
+        into effects: inout [Effect]
     ) {
         let teller = Teller(id: message.sender, viewNumber: message.viewNumber)
+        // Members answer no ping of a process whose name a later one has, so it holds them all dead. Only they can tell it why.
+        if let later = message.rumors.first(where: { $0.subject.name == own.id.name && $0.subject > own.id }) {
+            return hearOfLater(later, at: now, into: &effects)
+        }
         if message.rumors.contains(where: isVerdictOnMyself), !outranks(teller) {
             condemn(by: teller, into: &effects)
         } else if spendCourtesy() {

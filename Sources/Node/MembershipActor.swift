@@ -186,7 +186,8 @@ actor MembershipActor {
             node.logger.warning(
                 "the clock was set back: an earlier process of this name began later",
                 metadata: ["earlier": "\(former)"])
-            node.views.returnUnderNewGeneration(above: former.generation)
+            // That process may only have been cut off. Then it returns under the very next generation, which two must not have.
+            node.views.returnUnderNewGeneration(above: Generation(former.generation.rawValue + Limits.namesakeLead))
         case .nameTaken(let other):
             let address = node.view?.member(other)?.profile.peer
             node.views.stopAsReplaced(by: other, at: address)
@@ -223,6 +224,8 @@ extension Limits {
     static let contacts = 32
     /// How long a node waits for the registry, or for a voter, before it asks whom it knows all the same.
     static let wordPatience = Duration.seconds(2)
+    /// How often another process of this node's name may return unheard of, without taking this node's generation.
+    static let namesakeLead: UInt64 = 16
     /// How long a node of another cluster is named that does not speak any more.
     static let strangerMemory = Duration.seconds(60)
 }

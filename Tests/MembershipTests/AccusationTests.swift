@@ -103,6 +103,21 @@ import Testing
         #expect(!rig.hear([alive("a", generation: 11)], from: "b").contains(taken))
     }
 
+    /// The others answer none of its pings then.
+    @Test func aLaterGenerationIsHeardOfFromThoseWhoAreHeldDead() {
+        func alone() -> Rig {
+            var rig = Rig(peers: ["b", "c"])
+            _ = rig.hear([dead("b", by: "c")], from: "c")
+            return rig
+        }
+        var rig = alone()
+        #expect(rig.hear([alive("a", generation: 11)], from: "b") == [], "an answer would be answered for ever")
+        rig.now = rig.now + rig.machine.settings.rivalPatience
+        #expect(rig.hear([alive("a", generation: 11)], from: "b") == [.nameTaken(id("a", 11))])
+        rig = alone()
+        #expect(rig.hear([dead("a", generation: 11)], from: "b") == [.outlived(id("a", 11))])
+    }
+
     /// As after a new disk, with a clock that was set back.
     @Test func aLaterGenerationThatHasEndedIsOutlived() {
         for verdict in [dead("a", generation: 11), left("a", generation: 11)] {

@@ -23,10 +23,12 @@ extension ViewKeeper {
         node.transport.request(
             wantView, at: successor.profile.peer, within: Limits.successorPatience
         ) { [self] result in
+            if case .success(let answer) = result, answer.peer == successor.id {
+                // It is not asked again: its answer would lead to the next question, until this process has ended.
+                return stopAsReplaced(by: successor.id, at: successor.profile.peer)
+            }
             asksSuccessor = false
             switch result {
-            case .success(let answer) where answer.peer == successor.id:
-                stopAsReplaced(by: successor.id, at: successor.profile.peer)
             case _ where self.successor?.id != successor.id:
                 // A later view has come meanwhile: it may have started anew.
                 lookForSuccessor()

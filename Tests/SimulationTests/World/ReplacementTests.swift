@@ -22,9 +22,16 @@ import Testing
         return other
     }
 
-    private func endsAsReplaced(_ node: SimulatedNode) -> Bool {
-        colony.until(.seconds(10)) {
-            if case .down(.ended(let reason)) = node.life { reason.contains("was replaced") } else { false }
+    private func isReplaced(_ node: SimulatedNode) -> Bool {
+        if case .down(.ended(let reason)) = node.life { reason.contains("was replaced") } else { false }
+    }
+
+    private func endsAsReplaced(_ node: SimulatedNode) -> Bool { colony.until(.seconds(10)) { isReplaced(node) } }
+
+    private func cutOff(_ node: SimulatedNode) {
+        for other in nodes.indices where other != node.index {
+            colony.world.network.cut(from: node.index, to: other)
+            colony.world.network.cut(from: other, to: node.index)
         }
     }
 
@@ -53,6 +60,23 @@ import Testing
         nodes[1].start()
         #expect(colony.untilWhole(), "the name is free again")
         #expect(colony.world.running.count == 3)
+    }
+
+    /// A machine is to take a place, and reaches nobody. Meanwhile the old one comes back, and may be cut off in its turn.
+    @Test(arguments: [false, true]) func of_two_with_one_name_that_have_not_met_one_ends(areBothCutOff: Bool) {
+        #expect(colony.untilWhole())
+        nodes[1].crash(.kill)
+        let other = colony.world.addNode(named: nodes[1].name)
+        cutOff(other)
+        other.start()
+        colony.world.run(for: .seconds(3))
+        nodes[1].start()
+        #expect(colony.until(.seconds(20)) { view(at: nodes[0])?.member(other.name)?.id == nodes[1].identity })
+        if areBothCutOff { cutOff(nodes[1]) }
+        colony.world.run(for: .seconds(15))
+        colony.world.network.healAll()
+        #expect(colony.until(.seconds(90)) { isReplaced(other) || isReplaced(nodes[1]) })
+        #expect(colony.untilWhole() && colony.world.running.count == 3)
     }
 
     private final class Told: @unchecked Sendable { var outcome: RecoveryOutcome? }
