@@ -127,7 +127,7 @@ final class AnswerChecker: @unchecked Sendable {
                 submissions.changed(id, priority: priority, delay: delay, asked: asked, at: world.now)
             }
             // It may have ended again meanwhile.
-            return take(id, snapshot, from: node, asked)
+            return take(id, snapshot, from: node, asked, isAcknowledged: true)
         case .success(.refused(_, let snapshot?)): return take(id, snapshot, from: node, asked)
         case .failure(.unknown): return deny(id, "unknown", by: node, asked)
         case .success(.done(nil)) where wish == .purge:
@@ -197,7 +197,8 @@ final class AnswerChecker: @unchecked Sendable {
             run = transition.run
         }
         return submissions.tell(
-            id, run: story.task.run, priority: story.task.spec.priority, asked: asked, at: world.now)
+            id, run: story.task.run, isCommitted: story.task.status.isFinal, priority: story.task.spec.priority,
+            asked: asked, at: world.now)
     }
 
     private func judgePast(of id: TaskID, at time: Instant, _ lookup: Result<EarlierLookup, Untold>, by node: Int)
@@ -272,14 +273,18 @@ final class AnswerChecker: @unchecked Sendable {
         return nil
     }
 
-    private func take(_ id: TaskID, _ snapshot: TaskSnapshot, from node: Int, _ asked: Instant) -> Violation? {
+    /// - Parameter isAcknowledged: it answers a change. Otherwise an open run may not be committed yet (rule R5).
+    private func take(
+        _ id: TaskID, _ snapshot: TaskSnapshot, from node: Int, _ asked: Instant, isAcknowledged: Bool = false
+    ) -> Violation? {
         // Clients of a run know ids that nobody was told: of such a task one may hear that is not committed.
         if let violation = submissions.found(id, snapshot.spec, at: world.now, isCommitted: false) {
             return violation
         }
         if !isExcused(id),
             let violation = submissions.tell(
-                id, run: snapshot.run, priority: snapshot.spec.priority, asked: asked, at: world.now)
+                id, run: snapshot.run, isCommitted: isAcknowledged || snapshot.status.isFinal,
+                priority: snapshot.spec.priority, asked: asked, at: world.now)
         {
             return violation
         }

@@ -159,6 +159,13 @@ struct FinalChecker {
         return nil
     }
 
+    private func isResultGone(_ record: TaskRecord) -> Bool {
+        guard let (id, detached) = record.detachedResult else { return false }
+        return !detached.holders.contains { holder in
+            stage.index(holder.name).map { world.nodes[$0].keeps(id, detached) } ?? false
+        }
+    }
+
     /// What nobody has run may have ended just now.
     private func hasEndedLongAgo(_ id: TaskID) -> Bool {
         world.observations.runs(of: id).last?.ended.map { world.now - $0 > .seconds(30) } ?? false
@@ -168,7 +175,9 @@ struct FinalChecker {
         _ id: TaskID, _ known: Submissions.Known, _ record: TaskRecord?, _ document: [UInt8]?
     ) -> Violation? {
         let now = world.now
-        let stored = document.flatMap { ToldOutcome(document: $0) }
+        var stored = document.flatMap { ToldOutcome(document: $0) }
+        // Whether a result may be gone is judged by `ResultChecker`.
+        if stored?.failure == "result_lost", record.map(isResultGone) ?? false { stored?.failure = nil }
         let recorded = record.flatMap { ToldOutcome($0) }
         if let stored, let recorded, stored.contradicts(recorded) {
             return Violation(.registryDiffers, "\(id) is \(recorded), and in the registry \(stored)", at: now)

@@ -33,7 +33,7 @@ final class OrderChecker: @unchecked Sendable {
     func began(_ index: Int) -> Violation? {
         let run = world.observations.runs[index]
         let since = world.now - Self.patience
-        guard plan.options["loss"] == 0, run.token.run == 1, run.token.attempt == 1, let known = submissions[run.task],
+        guard isNetworkSteady, run.token.run == 1, run.token.attempt == 1, let known = submissions[run.task],
             isPlain(known), isCalm(since: since)
         else { return nil }
         for node in world.nodes {
@@ -47,7 +47,9 @@ final class OrderChecker: @unchecked Sendable {
                         isPlain(other), let readyAt = other.acceptedAt
                     else { return false }
                     checks += 1
-                    return readyAt < since && readyAt + Self.tolerance < known.sentAt
+                    // Each owner counts ages by its own clock.
+                    let drift = (world.now - readyAt) * (2 * world.settings.drift)
+                    return readyAt < since && readyAt + Self.tolerance + drift < known.sentAt
                 }?.id
             }
             guard let better = found ?? nil, let readyAt = submissions[better]?.acceptedAt else { continue }
@@ -57,6 +59,11 @@ final class OrderChecker: @unchecked Sendable {
                     + "\((known.sentAt - readyAt).milliseconds) ms before it, and is ready", at: world.now)
         }
         return nil
+    }
+
+    /// Otherwise an owner may lose its permit for a moment, or answer later than it is waited for.
+    private var isNetworkSteady: Bool {
+        plan.options["loss"] == 0 && world.settings.network.path.jitter < .milliseconds(200)
     }
 
     /// It was ready as soon as it was accepted, and nobody has wished anything of it.

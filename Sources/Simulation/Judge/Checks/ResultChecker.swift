@@ -13,13 +13,12 @@ struct ResultChecker {
         guard let view = stage.view else { return nil }
         for id in records.keys.sorted() {
             guard let (result, detached) = records[id]?.detachedResult, !isExcused(id) else { continue }
-            let name = ResultFile.name(result, Int(detached.byteCount))
             var whole: [StoreHolder] = []
             var damaged: [StoreHolder] = []
             for holder in detached.holders {
                 guard let index = stage.index(holder.name) else { continue }
                 let disk = world.nodes[index].disk
-                if disk.contents(name).map(ResultFile.checksum) == detached.checksum {
+                if world.nodes[index].keeps(result, detached) {
                     whole.append(holder)
                 } else if disk.counters.wipes + disk.counters.flips > 0 || world.settings.sync != .always {
                     damaged.append(holder)
@@ -41,6 +40,13 @@ struct ResultChecker {
             }
         }
         return nil
+    }
+}
+
+extension SimulatedNode {
+    /// Whether its disk has the result, undamaged.
+    func keeps(_ id: ResultID, _ result: DetachedResult) -> Bool {
+        disk.contents(ResultFile.name(id, Int(result.byteCount))).map(ResultFile.checksum) == result.checksum
     }
 }
 

@@ -23,13 +23,13 @@ final class FaultInjector: @unchecked Sendable {
     private var stopped: [Int]
     private var weather: NetworkWeather
     let diskSettings: DiskSettings
-    private let redisLatency: Duration
+    let redisLatency: Duration
     /// By the machine that they use.
     private var strangers: [Int: SimulatedNode] = [:]
-    private var redisHolds = 0
-    private var isRedisEmptied = false
+    var redisHolds = 0
+    var isRedisEmptied = false
     /// No fault begins before that.
-    private var quietUntil = Instant.zero
+    var quietUntil = Instant.zero
     /// Everything is looked at before a process ends.
     var beforeCrash: () -> Void = {}
     /// Who can reach whom is about to change.
@@ -205,15 +205,12 @@ final class FaultInjector: @unchecked Sendable {
         grow()
         let node = world.nodes[victim]
         guard mayDestroy(victim), stage.isClusterRegistered, stage.isCalm, node.isUp, !node.isPaused,
-            world.nodes.count < 8,
-            areAllTypesServed(without: victim)
+            !stage.machines[victim].isAway, world.nodes.count < 8, areAllTypesServed(without: victim)
         else { return spared[fault.kind, default: 0] += 1 }
-        stage.machines[victim].isAway = true
-        stage.machines[victim].isSucceeded = true
         stage.troubleBegins([victim])
         let isOff = fault.amount.isMultiple(of: 2)
         isOff ? node.crash(.kill) : node.pause(.stopped)
-        stage.lostStore(of: victim, votes: true)
+        stage.losesName(victim)
         let others = world.nodes.map(\.index).filter { !stage.machines[$0].isAway }
         let successor = world.addNode(seeds: Array(others.prefix(3)), named: node.name)
         grow()
@@ -223,22 +220,6 @@ final class FaultInjector: @unchecked Sendable {
             chronicle.note(world.now, "node \(victim) is back, and finds its place taken")
             isOff ? node.start() : node.resume()
         }
-    }
-
-    /// All that run are well, and notice it before the new one may begin a cluster.
-    private func forget() {
-        grow()
-        guard let redis = world.redis, redis.isUp, redis.condition == .fine, redis.latency == redisLatency,
-            redisHolds == 0,
-            stage.view != nil, stage.isClusterRegistered, stage.isCalm, stage.everybodyKnowsOfTheCluster,
-            world.nodes.count < 8, !world.running.isEmpty
-        else { return spared[.redisForgets, default: 0] += 1 }
-        quietUntil = world.now + .seconds(4)
-        redis.flush()
-        let node = world.addNode(seeds: [])
-        grow()
-        node.start()
-        chronicle.note(world.now, "node \(node.index) starts")
     }
 
     /// With an empty disk, a Redis that was emptied, and nobody to talk to it could only begin a cluster of its own: the
@@ -298,6 +279,7 @@ final class FaultInjector: @unchecked Sendable {
 
     private func leave(_ victim: Int, returnsAfter length: Duration?) {
         grow()
+        guard !stage.machines[victim].isSucceeded else { return spared[.leave, default: 0] += 1 }
         guard length != nil || plan.hasRedis || stage.view != nil || canBegin(without: victim) else {
             spared[.leave, default: 0] += 1
             return
@@ -310,7 +292,7 @@ final class FaultInjector: @unchecked Sendable {
         world.nodes[victim].leave()
         guard let length else { return }
         after(length) { [self] in
-            stage.machines[victim].isAway = false
+            stage.machines[victim].isAway = stage.machines[victim].isSucceeded
             startIfMay(victim)
         }
     }
@@ -383,6 +365,7 @@ final class FaultInjector: @unchecked Sendable {
             case .neverStarted, .crashed:
                 break
             case .ended(let reason):
+                if reason.contains("was replaced"), stage.passName(of: node.index) { continue }
                 if reason != SimulatedNode.toldToLeave, !stage.mayStop(node.index) {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
@@ -399,7 +382,7 @@ final class FaultInjector: @unchecked Sendable {
         return nil
     }
 
-    // MARK: Network and Redis
+    // MARK: Network
 
     private func disturb(_ fault: Fault, _ victim: Int, for length: Duration) {
         grow()
@@ -438,41 +421,6 @@ final class FaultInjector: @unchecked Sendable {
             weather.toggle(number)
             flap(number, until: end)
         }
-    }
-
-    private func troubleRedis(_ fault: Fault, _ victim: Int, for length: Duration) {
-        guard let redis = world.redis else { return }
-        switch fault.kind {
-        case .redisFlush:
-            guard stage.everybodyKnowsOfTheCluster else { return spared[fault.kind, default: 0] += 1 }
-            redis.flush()
-        case .redisDown, .redisEmpty:
-            redisHolds += 1
-            if fault.kind == .redisEmpty { isRedisEmptied = true }
-            redis.stop()
-            after(length) { [self] in
-                redisHolds -= 1
-                if redisHolds == 0 { startRedis() }
-            }
-        case .redisReplica, .redisFull:
-            let condition: VirtualRedis.Condition = fault.kind == .redisReplica ? .replica : .full
-            redis.condition = condition
-            after(length) { if redis.condition == condition { redis.condition = .fine } }
-        case .redisEvicting: redis.evict()
-        case .redisSlow:
-            redis.latency = .milliseconds(Int64(fault.amount))
-            after(length) { [self] in redis.latency = redisLatency }
-        default:
-            redis.setReachable(false, from: victim)
-            after(length) { redis.setReachable(true, from: victim) }
-        }
-    }
-
-    private func startRedis() {
-        let isEmpty = isRedisEmptied && stage.everybodyKnowsOfTheCluster
-        if isRedisEmptied, !isEmpty { spared[.redisEmpty, default: 0] += 1 }
-        world.redis?.start(empty: isEmpty)
-        isRedisEmptied = false
     }
 
     // MARK: Healing

@@ -308,7 +308,11 @@ package final class SimulationRun: @unchecked Sendable {
         go(until: { register != nil }, atMost: .seconds(60))
         found(inspector.inspect())
         let ledgers = inspector.histories.sorted { $0.key < $1.key }.map(\.value)
-        guard ledgers.allSatisfy(\.isWhole) else { return }
+        // A ledger may commit its last ends and be deleted between two inspections.
+        func isCutShort(_ ledger: LedgerHistory) -> Bool {
+            stage.view?.ledger(ledger.id) == nil && ledger.tasks.values.contains { $0.end == nil }
+        }
+        guard ledgers.allSatisfy(\.isWhole), !ledgers.contains(where: isCutShort) else { return }
         if let problem = register?.problem(by: ledgers) { found(Violation(.falseRegister, problem, at: world.now)) }
     }
 
@@ -456,55 +460,5 @@ package final class SimulationRun: @unchecked Sendable {
             "recoveries by an operator": recoveries, "copies given up by an operator": surrenders,
         ]
         return report
-    }
-}
-
-/// How long clients could not submit.
-struct Gaps {
-    private var last: Instant?
-    private(set) var worst = 0.0
-
-    mutating func begin(at now: Instant) { last = now }
-
-    mutating func accepted(at now: Instant) {
-        if let last { worst = max(worst, Double((now - last).nanoseconds) / 1e9) }
-        if last != nil { last = now }
-    }
-
-    mutating func end(at now: Instant) { last = nil }
-}
-
-extension SimulationPlan {
-    var checksFence: Bool { options["fence"] == 1 }
-}
-
-extension WorldSettings {
-    mutating func apply(_ options: PlanOptions) {
-        slots = options["slots"]
-        maxQueued = options["room"]
-        if options["keyroom"] > 0 { maxKeyBytes = options["keyroom"] }
-        retention.archivedOutcomes = options["kept"]
-        retention.mendableTasks = options["mendable"]
-        spareLedgers = options["spare"]
-        tasksPerStep = options["step"]
-        copies = UInt8(options["copies"])
-        hasRedis = options["redis"] == 1
-        sync = [.always, .interval(.milliseconds(200)), .never][options["sync"]]
-        journalSegmentBytes = options["segment"]
-        inlineResultBytes = options["inline"]
-        network.path.latency = .microseconds(Int64(options["latency"]))
-        network.path.jitter = network.path.latency * options["jitter"] / 100
-        network.path.loss = Double(options["loss"]) / 1000
-        network.path.duplication = Double(options["copying"]) / 1000
-        network.path.reordering = Double(options["overtaking"]) / 1000
-        disk.syncLatency = .microseconds(Int64(options["disk"]))
-        disk.jitter = disk.syncLatency / 2
-        drift = Double(options["drift"]) / 1_000_000
-        yieldChance = Double(options["yield"]) / 1000
-        areApart = options["apart"] == 1
-        isSealed = options["sealed"] == 1
-        // A few heavy tasks stand for thousands: where these are there, each takes next to no time.
-        stepCost = options["step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["heft"]))
-        lacking = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
     }
 }

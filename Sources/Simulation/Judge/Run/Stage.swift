@@ -27,8 +27,9 @@ final class Stage: @unchecked Sendable {
         var lastLoss: Instant?
         /// It was told to leave, and is not to be started again for now.
         var isAway = false
-        /// Another machine has its name and its place.
-        var isSucceeded = false
+        /// Since when another machine has its name and its place.
+        var succeededAt: Instant?
+        var isSucceeded: Bool { succeededAt != nil }
         /// Troubles that are under way, and when the last one ended.
         var troubles = 0
         var lastTrouble: Instant?
@@ -80,6 +81,45 @@ final class Stage: @unchecked Sendable {
         (view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }?.primary.name).flatMap { names[$0] }
     }
 
+    // MARK: Names
+
+    /// Another machine is to have its name.
+    func losesName(_ node: Int) {
+        lostStore(of: node, votes: true)
+        machines[node].isAway = true
+        machines[node].succeededAt = world.now
+    }
+
+    /// A namesake of the node has its name now. That is right unless it took the name back from one that worked all the time.
+    ///
+    /// - Returns: whether it is right.
+    @discardableResult
+    func passName(of node: Int, to heir: Int? = nil) -> Bool {
+        let name = world.nodes[node].name
+        let namesake = world.nodes.last { $0.name == name && $0.index != node && $0.isUp }
+        guard let heir = heir ?? namesake?.index, let since = machines[heir].succeededAt else { return false }
+        // With an empty disk it is a later start, and knows of no earlier one.
+        let isLater = heir > node || machines[heir].lastLoss.map { $0 > since } ?? false
+        let wasAbsent =
+            machines[node].isAway || machines[node].installed == nil || wasInTrouble(node, since: since)
+            || mayStop(node, since: since)
+        guard isLater || wasAbsent else { return false }
+        names[name] = heir
+        machines[heir].isAway = false
+        machines[heir].succeededAt = nil
+        losesName(node)
+        return true
+    }
+
+    private func followNames(in view: View) {
+        for member in view.members where self.view?.member(member.id) == nil {
+            guard let holder = names[member.id.name], world.nodes[holder].peer != member.profile.peer,
+                let heir = world.nodes.first(where: { $0.peer == member.profile.peer })
+            else { continue }
+            passName(of: holder, to: heir.index)
+        }
+    }
+
     // MARK: Views
 
     /// - Returns: a violation if this number had another content.
@@ -106,6 +146,7 @@ final class Stage: @unchecked Sendable {
         }
         guard view.number > self.view?.number ?? 0 else { return nil }
         viewCount += 1
+        followNames(in: view)
         if let old = self.view {
             for member in old.members where view.member(member.id) == nil { removed.insert(member.id) }
             // Taken over by a copy that lacked something, and drained, before anybody looked.

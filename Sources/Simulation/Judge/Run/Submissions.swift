@@ -225,7 +225,9 @@ final class Submissions: @unchecked Sendable {
     /// A node tells of the task, out of a ledger.
     /// - Returns: a violation if it was purged before this was asked for, or its change is not seen, or a later run was told
     ///   before, or nobody has wished for this one.
-    func tell(_ id: TaskID, run: UInt32, priority: Priority, asked: Instant, at now: Instant) -> Violation? {
+    func tell(
+        _ id: TaskID, run: UInt32, isCommitted: Bool, priority: Priority, asked: Instant, at now: Instant
+    ) -> Violation? {
         guard let known = known[id] else { return nil }
         if let at = known.purgedAt, at < asked {
             return Violation(.wishUndone, "\(id) was purged, and is there", at: now)
@@ -241,6 +243,7 @@ final class Submissions: @unchecked Sendable {
         guard known.isRetryAsked || isSwept(known.task.spec.queue) else {
             return Violation(.wishUndone, "\(id) is in run \(run), and nobody has asked for that", at: now)
         }
+        guard isCommitted else { return nil }
         self.known[id]?.run = run
         self.known[id]?.runToldAt = now
         return nil
@@ -263,7 +266,7 @@ struct ToldOutcome: Sendable, CustomStringConvertible {
     let run: UInt32
     let status: TaskStatus
     let finishedAt: Int64?
-    let failure: String?
+    var failure: String?
     /// Nil as well if it was not looked at.
     let resultBytes: Int?
 
