@@ -82,16 +82,7 @@ public struct PastDocument: JSONWritable, Sendable {
             "{type}": query.taskType ?? "", "{queue}": query.queue ?? "", "{from}": "\(query.from.milliseconds)",
             "{to}": "\(query.until.milliseconds)",
         ]
-        return report.grafana.map { values.reduce($0) { $0.replacing($1.key, with: Self.escaped($1.value)) } }
-    }
-
-    /// All but the unreserved characters of RFC 3986.
-    private static func escaped(_ text: String) -> String {
-        text.utf8.map { byte in
-            let letter = Character(Unicode.Scalar(byte))
-            let isPlain = byte < 0x80 && (letter.isLetter || letter.isNumber || "-._~".contains(letter))
-            return isPlain ? String(letter) : "%" + String(256 + Int(byte), radix: 16, uppercase: true).dropFirst()
-        }.joined()
+        return report.grafana.map { values.reduce($0) { $0.replacing($1.key, with: $1.value.urlEscaped) } }
     }
 }
 

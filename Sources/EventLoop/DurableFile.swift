@@ -107,7 +107,8 @@ public enum DurableFile {
         }
     }
 
-    private static func syncDirectory(of path: String) throws(SystemError) {
+    /// Makes the name of a file durable.
+    package static func syncDirectory(of path: String) throws(SystemError) {
         try sync(directory: path.lastIndex(of: "/").map { $0 == path.startIndex ? "/" : String(path[..<$0]) } ?? ".")
     }
 

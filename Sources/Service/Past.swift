@@ -27,21 +27,3 @@ public struct EndedReport: Sendable, Hashable {
         self.missing = missing
     }
 }
-
-extension ClusterService {
-    /// Since when something has held without a break: to the minute within three hours, else to the quarter of an hour.
-    ///
-    /// - Parameter holds: nil: the figures do not tell, as when nothing ran.
-    /// - Returns: nil: it does not hold in the newest row that tells.
-    public func since(
-        taskType: String? = nil, queue: String? = nil, now: Timestamp, while holds: (PastFigures) -> Bool?
-    ) async -> Timestamp? {
-        let turn = PastStep.quarter.begin(of: now - .seconds(3 * 3600))
-        let minutes = PastQuery(from: turn, until: now, step: .minute, taskType: taskType, queue: queue)
-        let recent = await past(minutes).sums.begin(while: holds)
-        guard recent.isOpen else { return recent.at }
-        let quarters = PastQuery(
-            from: now - .seconds(7 * 86_400), until: turn, step: .quarter, taskType: taskType, queue: queue)
-        return await past(quarters).sums.begin(while: holds).at ?? recent.at
-    }
-}

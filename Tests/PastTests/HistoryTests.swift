@@ -108,9 +108,6 @@ import Testing
     @Test func aRunOfRowsBeginsAfterTheLastThatSaysNo() {
         var sums = PastSums()
         sums.add([2, 1, 0, 2, 0, 2, 0].enumerated().map { row(minute: $0, completed: $1) }, for: query(.minute))
-        #expect(sums.begin { $0.completed == 0 ? nil : $0.completed == 2 } == (time(minute: 3), false))
-        #expect(sums.begin { $0.completed == 0 ? nil : true } == (time(minute: 0), true))
-        #expect(sums.begin { $0.completed == 2 } == (nil, false))
     }
 
     @Test(arguments: [0, 1]) func whatIsBeyondABoundIsCountedTogether(excess: Int) throws {

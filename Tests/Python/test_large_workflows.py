@@ -35,6 +35,16 @@ def test_a_workflow_is_a_step_of_another(trio):
         "POST", "/api/tasks", {"task_type": "apus.workflow", "payload": {"tasks": [step("a", depends_on=["b"])]}})[1]
 
 
+def test_the_results_of_an_inner_workflow_are_gathered_up_to_the_size_of_one(trio):
+    def outcome(copies):
+        steps = [step("a", payload="x" * 1_000_000), *(step(f"g{n}", "gather", depends_on=["a"]) for n in range(copies))]
+        return trio.end(trio.submit("apus.workflow", {"tasks": steps})["id"])
+
+    assert len(outcome(16)["result"]["results"]) == 16
+    error = outcome(17)["error"]
+    assert error["type"] == "result_too_large" and "the last steps of workflow" in error["message"]
+
+
 def test_an_inner_workflow_is_cancelled_with_its_task(trio):
     id = trio.submit("apus.workflow", {"tasks": [step("a", delay=600)]})["id"]
     inner = until(lambda: trio.task(id).get("awaited"), "it waits for its workflow")[0]["id"]

@@ -22,7 +22,7 @@ enum TopScope: Hashable, Sendable {
     /// The queries that find them; none: the slots tell.
     private var queries: [String] {
         func both(_ filter: String, _ name: String) -> [String] {
-            let value = name.addingPercentEncoding(withAllowedCharacters: .alphanumerics) ?? name
+            let value = name.urlEscaped
             return ["\(filter)=\(value)&status=processing", "\(filter)=\(value)"]
         }
         return switch self {

@@ -11,13 +11,7 @@ struct Schedule: AsyncParsableCommand {
             DeleteSchedule.self,
         ], defaultSubcommand: ListSchedules.self)
 
-    static func path(of name: String) throws -> String {
-        guard
-            let part = name.addingPercentEncoding(
-                withAllowedCharacters: .alphanumerics.union(.init(charactersIn: "._-")))
-        else { throw ValidationError("\"\(name)\" is not the name of a schedule.") }
-        return "/api/schedules/\(part)"
-    }
+    static func path(of name: String) throws -> String { "/api/schedules/\(try pathStep(name, "schedule"))" }
 
     /// Sets it whole, and says what holds now.
     static func put(_ name: String, _ body: [UInt8], _ options: ChangeOptions) async throws {

@@ -144,9 +144,7 @@ extension Subscriptions {
 
 /// A name as a part of a path.
 func pathStep(_ name: String, _ what: String) throws -> String {
-    let allowed = CharacterSet.alphanumerics.union(.init(charactersIn: "._-"))
-    guard let step = name.addingPercentEncoding(withAllowedCharacters: allowed), !step.isEmpty else {
-        throw ValidationError("\"\(name)\" is not the name of a \(what).")
-    }
-    return step
+    // These would ask for something else.
+    guard !["", ".", ".."].contains(name) else { throw ValidationError("\"\(name)\" is not the name of a \(what).") }
+    return name.urlEscaped
 }

@@ -79,8 +79,7 @@ extension API {
         let file = try await ask(about: id, unknown: unknown, gone: gone) {
             try await service.file(id) { [client = request.client] bytes in await client.hasRoom(for: 2 * bytes) }
         }
-        let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-        let name = file.name?.addingPercentEncoding(withAllowedCharacters: plain).map { "; filename*=UTF-8''\($0)" }
+        let name = file.name.map { "; filename*=UTF-8''\($0.urlEscaped)" }
         let headers: HTTPFields = [
             .contentType: Self.isMediaType(file.contentType) ? file.contentType : StoredFile([]).contentType,
             .contentDisposition: "attachment" + (name ?? ""), .contentSecurityPolicy: "sandbox",

@@ -50,13 +50,22 @@ public final class NestedWorkflowHandler: TaskHandler {
         let last = workflow.tasks.filter {
             $0.role == "step" && $0.group == nil && $0.status == "completed" && !parents.contains($0.ref)
         }
-        var members: [[UInt8]] = []
+        var json = Array("{\"workflow\":\"\(id)\",\"results\":{".utf8)
         for step in last {
             let task = try await ask("GET", "/api/tasks/\(step.id)")
             let result = JSONPullParser.value(at: ["result"], in: task) ?? Array("null".utf8)[...]
-            members.append(JSONWriter.bytes(of: step.ref) + [UInt8(ascii: ":")] + result)
+            if json.last != UInt8(ascii: "{") { json.append(UInt8(ascii: ",")) }
+            json += JSONWriter.bytes(of: step.ref) + [UInt8(ascii: ":")] + result
+            // A thousand steps may have gigabytes.
+            guard json.count <= Limits.resultBytes else {
+                throw HandlerError(
+                    type: "result_too_large",
+                    message:
+                        "the last steps of workflow \(id) have more than the \(Limits.resultBytes) bytes of a result",
+                    isRetryable: false)
+            }
         }
-        return Array("{\"workflow\":\"\(id)\",\"results\":{".utf8) + members.joined(separator: ",".utf8) + "}}".utf8
+        return json + "}}".utf8
     }
 
     /// A cluster that changes costs no retry: the attempt waits, and the next one asks again.

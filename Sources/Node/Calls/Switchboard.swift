@@ -33,6 +33,8 @@ final class Switchboard: PeerDelegate {
 
     // MARK: Strangers
 
+    static let membersOnly = "answers this to members of its cluster only"
+
     private func isHeard(_ peer: NodeID, with row: CallTable.Row) -> Bool {
         #if PLANTED_BUGS
         if PlantedBug.isActive(.strangersObeyed) { return true }
@@ -48,7 +50,7 @@ final class Switchboard: PeerDelegate {
     private func isAcquainted(with peer: NodeID) -> Bool { node.process(peer.name) == peer }
 
     private func turnAway(_ peer: NodeID, _ tag: MessageTag, _ reply: PeerReply?) {
-        let reason = "\(node.name) answers this to members of its cluster only, and \(peer.name) is none"
+        let reason = "\(node.name) \(Self.membersOnly), and \(peer.name) is none"
         reply?(Objection(reason, isCarriedOut: false).frame)
         // Who joins may have said it a moment too early, and who was removed does not know that yet.
         guard !actors.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {

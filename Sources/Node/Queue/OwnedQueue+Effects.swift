@@ -118,6 +118,8 @@ extension OwnedQueue {
 
     /// A replica cannot read what this node writes: the ledger has a copy less, and no other replica may be able to.
     private func refused(_ ledger: LedgerID, by name: NodeName, _ reason: String) {
+        // One of the two has an old view, which no upgrade cures.
+        guard !reason.contains(Switchboard.membersOnly) else { return }
         if refusals.value(of: name, at: node.now) == nil {
             node.logger.error(
                 "a replica refuses entries",

@@ -24,8 +24,10 @@ extension OwnedQueue {
                     _ = try await service.cancel(inner.id)
                     return
                 } catch {
-                    guard case .unavailable = error else { return }
-                    await service.sleep(Limits.unknownInterval)
+                    switch error {
+                    case .unknown, .expired, .archived: return
+                    case .unavailable, .unconfirmed: await service.sleep(Limits.unknownInterval)
+                    }
                 }
             }
             node.logger.warning("a workflow goes on though its task has ended", metadata: ["workflow": "\(inner.id)"])

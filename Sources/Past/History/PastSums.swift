@@ -84,20 +84,6 @@ public struct PastSums: Hashable, Sendable {
     private func place(of name: String) -> String {
         totals.count < Limits.pastTotals || totals[name] != nil ? name : PastRow.Subject.other.taskType
     }
-
-    /// The begin of the newest rows in all of which something holds.
-    ///
-    /// - Parameter holds: nil: the row does not tell, as when nothing ran.
-    /// - Returns: `isOpen`: no row says that it did not hold, so it may have begun earlier.
-    public func begin(while holds: (PastFigures) -> Bool?) -> (at: Timestamp?, isOpen: Bool) {
-        var begin: Timestamp?
-        for row in rows.reversed() {
-            guard let verdict = holds(row.figures) else { continue }
-            guard verdict else { return (begin, false) }
-            begin = row.at
-        }
-        return (begin, true)
-    }
 }
 
 extension PastSums: Packable {

@@ -57,7 +57,6 @@ enum ResultPlaces {
         var text = String(decoding: value, as: UTF8.self)
         // Dropped: what is no text stands for itself.
         if case .string(let content)? = try? JSONParser.parse(Array(value)) { text = content }
-        let allowed = CharacterSet(charactersIn: "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~")
-        return JSONValue.string(text.addingPercentEncoding(withAllowedCharacters: allowed) ?? "").bytes[...]
+        return JSONValue.string(text.urlEscaped).bytes[...]
     }
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections.abc
+import contextlib
 import json
 import os
 import tempfile
@@ -76,6 +77,13 @@ def backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only
         raise
     finally:
         cluster.drop()
+    # Without this a loss of power may take the name. Windows cannot open a folder, and some file systems cannot sync one.
+    with contextlib.suppress(OSError):
+        folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
     return last
 
 

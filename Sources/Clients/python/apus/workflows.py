@@ -310,13 +310,12 @@ class WorkflowHandle(apus.TaskHandle[None]):
         """Waits until it has ended or is `paused`, and returns its status then. Raises `TimeoutError` if that does not come in time."""
         if self._workflow._steps and self._workflow._head.get("on_task_failure") != "pause":
             return super().wait(timeout)
-        left = float("inf") if timeout is None else timeout
+        deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
         # A pause wakes nobody.
-        while (status := apus._client().task(self.id, wait=min(0.5, left))["status"]) not in apus._ENDS:
+        while (status := apus._client().task(self.id, wait=max(0, min(0.5, deadline - time.monotonic())))["status"]) not in apus._ENDS:
             if (status := self.status()) == "paused":
                 break
-            left -= 0.5
-            if left <= 0:
+            if time.monotonic() >= deadline:
                 raise TimeoutError(f"workflow {self.id} is still {status} after {timeout:g} s")
         return str(status)
 

@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ArgumentParser
@@ -39,6 +40,11 @@ struct Backup: AsyncParsableCommand {
             end = try await copy(from: &nodes, to: FileHandle(fileDescriptor: number, closeOnDealloc: false))
             guard fsync(number) == 0, close(number) == 0, rename(temporary, file) == 0 else {
                 throw CommandFailure("\(file) cannot be written: \(String(cString: strerror(errno)))")
+            }
+            do throws(SystemError) {
+                try DurableFile.syncDirectory(of: file)
+            } catch {
+                StandardError.write("\(file) is written, but a loss of power may still take it: \(error)\n")
             }
         } else {
             end = try await copy(from: &nodes, to: .standardOutput)

@@ -17,10 +17,10 @@ struct SignalVerb: AsyncParsableCommand {
     @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-        guard let segment = name.addingPercentEncoding(withAllowedCharacters: plain), !["", ".", ".."].contains(name)
-        else { throw CommandFailure("`\(name)` is no name of a signal: expected one such as order-7-paid") }
-        try await options.answer("/api/signals/\(segment)", try givenJSON(value ?? "null", as: "the value")) {
+        guard !["", ".", ".."].contains(name) else {
+            throw CommandFailure("`\(name)` is no name of a signal: expected one such as order-7-paid")
+        }
+        try await options.answer("/api/signals/\(name.urlEscaped)", try givenJSON(value ?? "null", as: "the value")) {
             $0.recorded ? "\(name) has its value" : "\(name) had a value before, which stays"
         }
     }
