@@ -18,15 +18,11 @@ import PackageDescription
 //
 // What each of them is: Sources/Apus/Documentation.docc/Development.md.
 
-// `scripts/simulate` builds with bugs planted behind a switch, to see its checkers find them. No other build has any of it.
-let plantsBugs = Context.environment["APUS_PLANTED_BUGS"] == "1"
-
-let strict: [SwiftSetting] =
-    [
-        .treatAllWarnings(as: .error),
-        .enableUpcomingFeature("ExistentialAny"),
-        .enableUpcomingFeature("InternalImportsByDefault"),
-    ] + (plantsBugs ? [.define("PLANTED_BUGS")] : [])
+let strict: [SwiftSetting] = [
+    .treatAllWarnings(as: .error),
+    .enableUpcomingFeature("ExistentialAny"),
+    .enableUpcomingFeature("InternalImportsByDefault"),
+]
 
 let httpTypes: Target.Dependency = .product(name: "HTTPTypes", package: "swift-http-types")
 let logging: Target.Dependency = .product(name: "Logging", package: "swift-log")

@@ -143,9 +143,6 @@ enum GroupCodec {
         else {
             throw Flaw(reason: "the header of a group contradicts itself", isTearable: false)
         }
-        #if PLANTED_BUGS
-        let checkingBody = checkingBody && !PlantedBug.isActive(.crcNotChecked)
-        #endif
         let end = header.end(from: offset)
         guard end <= file.count else { throw Flaw(reason: "the file ends within a group", header: header) }
         guard

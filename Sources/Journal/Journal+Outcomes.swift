@@ -86,9 +86,6 @@ extension Journal {
             retryLater(.reserve)
             if isShortage { changeShortage(error) { $0.ofSegment = true } }
         case .write:
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.writeErrorIgnored) { return succeeded(step, took: .zero) }
-            #endif
             guard isHarmless else { return fail(error) }
             isFirstSealed = false
             disk.needsCut = true

@@ -51,9 +51,6 @@ extension Journal {
             if needsNextSegment(group) {
                 guard disk.prepared != nil else { return nil }
                 if disk.isUnsynced { return .sync }
-                #if PLANTED_BUGS
-                if PlantedBug.isActive(.paddingLeft) { disk.isPadded = false }
-                #endif
                 if disk.isPadded { return .cut }
                 disk.rotate()
             }
@@ -121,9 +118,6 @@ extension Journal {
             queue[0].seal(
                 durable: disk.durable, writtenAt: date(before: scheduler.now - queue[0].begunAt),
                 store: disk.owner.store, at: disk.end)
-            #if PLANTED_BUGS
-            let isSynced = isSynced && !PlantedBug.isActive(.noSync)
-            #endif
             let name = disk.presentName
             guard isSynced else { return [.append(name, queue[0].bytes)] }
             let operations: [FileOperation] = [.append(name, queue[0].bytes), .sync(name)]

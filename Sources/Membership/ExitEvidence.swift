@@ -79,9 +79,6 @@ extension Membership {
 
     /// Whether the member runs on this node's machine.
     private func isNear(_ record: MemberRecord) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.refusalIsProof) { return true }
-        #endif
         return settings.ownHosts.map { $0.contains(record.profile.gossip.host) } ?? true
     }
 

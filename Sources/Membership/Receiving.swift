@@ -9,10 +9,7 @@ extension Membership {
         let sender = message.sender
         guard isHeard(message, from: address) else {
             // One that is in no cluster yet is of none that has this one's name.
-            var isOfAnother = message.cluster != 0 && cluster != 0
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.newcomersStrange) { isOfAnother = true }
-            #endif
+            let isOfAnother = message.cluster != 0 && cluster != 0
             if isOfAnother { strangers.heard(sender.name, from: address, at: now) }
             return
         }
@@ -48,9 +45,6 @@ extension Membership {
     /// That generation cannot come back: not believed, save that it may know better (`Accusation.swift`).
     /// - Parameter index: of the row of that name.
     func isOver(_ id: NodeID, _ index: Int) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.tombstoneForgotten) { return id.generation < table.rows[index].id.generation }
-        #endif
         let known = table.rows[index].id.generation
         return id.generation < known || id.generation == known && !table.rows[index].state.isLiving
     }

@@ -34,9 +34,6 @@ extension Membership {
     /// Whether the sender is to be heard. May make this node one of its cluster.
     mutating func isHeard(_ message: GossipMessage, from address: Address) -> Bool {
         if message.cluster == cluster { return true }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.strangersWelcome) { return true }
-        #endif
         let isKnown = table[message.sender]?.state.isLiving ?? false
         if message.cluster == 0 { return isKnown || message.body == .join }
         guard cluster == 0, isKnown || seeds.contains(address) else { return false }

@@ -84,9 +84,6 @@ struct Hello: Hashable, Sendable {
     /// Whether the sender of this hello talks to the sender of `theirs`, and in which version.
     func judge(_ theirs: Hello) -> Result<UInt16, Refusal> {
         guard theirs.clusterName == clusterName else { return .failure(.clusterName(theirs.clusterName)) }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.strangersWelcome) { return .success(versions.highest) }
-        #endif
         if let cluster, let other = theirs.cluster, other != cluster { return .failure(.cluster(other)) }
         guard let version = versions.common(with: theirs.versions) else {
             return .failure(.versions(theirs: theirs.versions))

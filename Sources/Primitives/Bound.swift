@@ -28,14 +28,6 @@ public struct Bound: Hashable, Sendable {
 
         /// Whether an element of this size goes into the part, or some that belong together: then they are counted.
         public mutating func take(_ cost: Int, count more: Int = 1) -> Bool {
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.packedByBytes), count > 0, count + more > bound.count {
-                guard bytes + cost <= bound.bytes else { return false }
-                count += more
-                bytes += cost
-                return true
-            }
-            #endif
             guard count == 0 || count + more <= bound.count && bytes + cost <= bound.bytes else { return false }
             count += more
             bytes += cost
@@ -73,10 +65,6 @@ extension Limits {
     public static let partCount = 2048
     /// What readers take of them. Commit 1f272f2 packed its journals by bytes alone: 256 KiB, of which each element counts 64 at least.
     public static var readablePartCount: Int {
-        #if PLANTED_BUGS
-        // As that version read them.
-        if PlantedBug.isActive(.packedByBytes) { return partCount + 1 }
-        #endif
         return 4097
     }
     /// A payload: items of `for_each` came from results, and were not looked at.

@@ -67,14 +67,8 @@ extension ClusterService {
             }
             steps.append(step)
         }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.unwantedMessageUnbound), subscriptions.isEmpty { return .unwanted }
-        let stopsOnFailure = PlantedBug.isActive(.messageSharesFate)
-        #else
-        let stopsOnFailure = false
-        #endif
         let draft = WorkflowDraft(
-            name: message.topic, plan: WorkflowPlan(stopsOnFailure: stopsOnFailure), steps: steps,
+            name: message.topic, plan: WorkflowPlan(stopsOnFailure: false), steps: steps,
             idempotency: message.idempotency)
         guard draft.cost <= Limits.workflowBytes else { return .tooLarge(tasks: steps.count, bytes: draft.cost) }
         switch await submit(draft) {

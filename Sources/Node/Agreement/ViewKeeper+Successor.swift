@@ -14,9 +14,6 @@ extension ViewKeeper {
 
     /// A view is known that is the newest one to somebody else, too.
     func lookForSuccessor() {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.nameTakenBack) { return node.colleagues.membership.onLoop { $0.begin() } }
-        #endif
         guard let successor else { return node.colleagues.membership.onLoop { $0.begin() } }
         guard !asksSuccessor, !isStopped else { return }
         asksSuccessor = true

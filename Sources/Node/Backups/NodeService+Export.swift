@@ -61,9 +61,6 @@ extension NodeService {
                 newest: cursor.newest)
             let part = try await ask(ledger, .export, request)
             told += part.entries.map { ($0, ledger.id) }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.exportOutrunsLedger), reached != nil { continue }
-            #endif
             guard let place = part.reached else { continue }
             (reached, writer.cursor.slowest) = (place, ledger.id)
             told.removeAll { place.precedes($0.entry.place) }

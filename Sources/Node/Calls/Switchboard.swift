@@ -36,9 +36,6 @@ final class Switchboard: PeerDelegate {
     static let membersOnly = "answers this to members of its cluster only"
 
     private func isHeard(_ peer: NodeID, with row: CallTable.Row) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.strangersObeyed) { return true }
-        #endif
         return switch row.speaker {
         case .anybody: true
         case .acquaintances: node.views.lists(peer) || isAcquainted(with: peer)

@@ -95,9 +95,6 @@ extension NodeService {
         case .success(.diskFull(let folder)): return .diskFull(folder: folder)
         case .success(.unavailable): return .unavailable
         case .failure(let error):
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.forwardedTwice) { return .unavailable }
-            #endif
             return error.mayHaveArrived ? unconfirmed : .unavailable
         }
     }

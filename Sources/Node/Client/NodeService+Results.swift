@@ -25,11 +25,6 @@ extension NodeService {
         let near = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
         func rank(_ holder: StoreHolder) -> Int { near.firstIndex(of: holder.name) ?? near.count }
         var holders: [StoreHolder] = []
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.resultKeptByNobody), let me = alive.first(where: { $0.name == node.name }) {
-            return DetachedResult(byteCount: UInt32(bytes.count), checksum: CRC32C.of(bytes), holders: [me])
-        }
-        #endif
         for holder in alive.sorted(by: { (rank($0), $0) < (rank($1), $1) }) where holders.count < copies {
             if await hand(bytes, id, to: holder) { holders.append(holder) }
         }

@@ -13,17 +13,11 @@ extension NodeService {
     var settings: ClusterSettings? { node.settings }
 
     func currentSettings() async -> ClusterSettings? {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.settingsUnvouched) { return node.settings }
-        #endif
         return await actors.queue.currentSettings
     }
 
     func change(_ operation: SettingsOperation) async -> SettingsOutcome {
         let outcome = await node.told { [node] done in node.views.change(operation, done) }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.changeHoldsHere) { return outcome }
-        #endif
         guard case .done = outcome, let view = node.view else { return outcome }
         return await isInForce(view)
             ? outcome
@@ -44,9 +38,6 @@ extension NodeService {
 
     /// Until the first use nothing is written that 1f272f2 cannot read, so the way back is open.
     func useNewWords() async -> SubmissionRefusal? {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.wordsUnraised) { return nil }
-        #endif
         var isRaised: Bool { (node.settings?.vocabulary ?? 0) >= Limits.vocabularyOfWaits }
         guard !isRaised else { return nil }
         guard let view = node.view else {

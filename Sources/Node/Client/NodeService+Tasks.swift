@@ -101,9 +101,6 @@ extension NodeService {
                     + "task is in it, it waits there, and is found again when one of these nodes comes back with its disk"
             )
         }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.unknownThoughSomeAreSilent) { return .unknown }
-        #endif
         return problems.isEmpty
             ? .unknown : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
     }
@@ -169,9 +166,6 @@ extension NodeService {
 
     /// The owners of ledgers that nobody has looked at from the beginning to the end, though all may have answered.
     func uncovered<Reply: LedgerAnswer>(by answers: [NodeName: Reply]) async -> [NodeName] {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.listsMissMovers) { return [] }
-        #endif
         // Without a view a node does not know who owns tasks.
         guard let view = node.view else { return [node.name] }
         let covered = answers.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }

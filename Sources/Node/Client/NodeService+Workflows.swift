@@ -159,9 +159,6 @@ extension NodeService {
         for _ in 0..<4 {
             let known = try await refs(tasks, of: workflow)
             let missing = tasks.filter { isMissing($0, known) }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.addedUnsettled), missing.isEmpty { return tasks.compactMap { known[$0.ref] } }
-            #endif
             let steps = missing.map { step(of: $0, among: tasks, missing, known, like: spec) }
             let draft = WorkflowDraft(steps: steps)
             if let excess = draft.excess {
@@ -200,9 +197,6 @@ extension NodeService {
     }
 
     private func isMissing(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.addedAgain) { return true }
-        #endif
         return known[task.ref] == nil
     }
 

@@ -38,9 +38,6 @@ final class EndWaiters: @unchecked Sendable {
         guard !waiting.isEmpty, let all = waiting.removeValue(forKey: id) else { return }
         for (_, waiter) in all.sorted(by: { $0.key < $1.key }) {
             waiter.timer.cancel()
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.waitersForgotten), record == nil { continue }
-            #endif
             waiter.done(record)
         }
     }

@@ -20,12 +20,6 @@ extension OwnedQueue {
         let decision = owner.carryOut(
             wish.wish, for: wish.task, request: number, at: node.now, timestamp: node.timestamp)
         setPurging(false)
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.changeToldBeforeCommit), decision == .done {
-            reply(TaskChangeReply(decision: .done, record: owner.task(wish.task)))
-            return turn()
-        }
-        #endif
         guard decision == .done else {
             let record = owner.task(wish.task).flatMap { owner.isTellable($0) ? $0 : nil }
             return reply(TaskChangeReply(decision: decision, record: record))

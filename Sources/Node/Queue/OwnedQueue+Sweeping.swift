@@ -32,12 +32,8 @@ extension OwnedQueue {
                 return number
             },
             where: { record in
-                #if PLANTED_BUGS
-                var request = request
-                if PlantedBug.isActive(.purgeTakesAll), request.isPurge { request.filter.queue = nil }
-                #endif
                 // As of the request: what fails while the sweep goes on comes into no age that was asked for.
-                return request.filter.fits(record, at: tally.began)
+                request.filter.fits(record, at: tally.began)
             })
         setPurging(false)
         if let retry = request.filter.retry { node.meters.onLoop.retries.begun(sweep.begun, by: retry) }
@@ -58,10 +54,7 @@ extension OwnedQueue {
 
     /// Cancels those that fit, the newest first. Tasks that come meanwhile are not concerned.
     func recall(_ request: CancelAllRequest, _ reply: @escaping @Sendable (CancelAllReply) -> Void) {
-        var filter = request.filter
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.cancelTakesAll) { filter.labels = [] }
-        #endif
+        let filter = request.filter
         var search = TaskSearch(
             before: filter.before, since: filter.since, limit: 1, budget: filter.budget.map { max(1, Int($0)) })
         search.reading = filter.reading

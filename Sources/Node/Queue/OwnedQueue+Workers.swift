@@ -88,12 +88,6 @@ extension OwnedQueue {
     /// - Parameter reply: a checkpoint is committed; nil: this node cannot say what becomes of it.
     func noted(_ news: HolderNews, _ reply: @escaping @Sendable (AttemptNews.Answer?) -> Void) {
         let answer = owner.note(news.news, of: news.holder, at: node.now, timestamp: node.timestamp)
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.checkpointTooSoon) {
-            reply(answer)
-            return turn()
-        }
-        #endif
         if answer == .noted, news.news.checkpoint != nil {
             let request = commits.newRequest()
             owner.whenCommitted(request, in: news.news.attempt.ledger)

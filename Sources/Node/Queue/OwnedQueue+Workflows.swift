@@ -90,12 +90,6 @@ extension OwnedQueue {
         let number = commits.newRequest()
         let decision = owner.extendWorkflow(
             wanted.workflow, wanted.specs, ids: wanted.ids, request: number, at: node.now)
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.addedBeforeCommit), decision == .done {
-            turn()
-            return reply(.done)
-        }
-        #endif
         guard decision == .done else { return reply(decision) }
         whenCommitted(number) { reply($0 ? .done : nil) }
         turn()

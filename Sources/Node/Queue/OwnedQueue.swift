@@ -223,9 +223,6 @@ actor OwnedQueue {
     }
 
     private static var rememberedLedgers: Int {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.historyLeftBehind) { return 0 }
-        #endif
         return Limits.rememberedLedgers
     }
 
@@ -308,13 +305,6 @@ actor OwnedQueue {
         if !noted.isEmpty { node.tell(.noted, noted, to: executor) }
         for report in reports {
             owner.receive(report, from: executor, at: node.now, timestamp: node.timestamp, into: &effects)
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.redisBeforeCommit), let record = owner.task(report.attempt.id),
-                record.status.isFinal
-            {
-                node.outcomes.ended(record)
-            }
-            #endif
         }
         turn()
     }

@@ -30,9 +30,6 @@ final class Founding: @unchecked Sendable {
 
     func registryConnected() {
         claimAt = node.now + Limits.registryNotice
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.emptyIsNew) { claimAt = node.now }
-        #endif
     }
 
     /// The registry lists a member of it. That is not forgotten if the registry is emptied.

@@ -43,9 +43,6 @@ final class OutcomeWriter: @unchecked Sendable {
 
     func ended(_ record: TaskRecord) {
         guard node.registry.storesResults else { return }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.resultNeverArchived) { return }
-        #endif
         waiting.append(record.id) { id in node.colleagues.queue.onLoop { $0.owner.task(id) != nil } }
         writeSoon()
     }
@@ -85,9 +82,6 @@ final class OutcomeWriter: @unchecked Sendable {
     private func end(of id: TaskID) -> TaskRecord? {
         node.colleagues.queue.onLoop { queue in
             guard let record = queue.owner.task(id), record.status.isFinal else { return nil }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.redisBeforeCommit) { return record }
-            #endif
             return queue.owner.isTellable(record) ? record : nil
         }
     }
@@ -138,11 +132,6 @@ final class OutcomeWriter: @unchecked Sendable {
             if written.isEmpty { node.scheduler.execute { [self] in tellWritten() } }
             written.append((id, token))
         case .failure(let error):
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.unwrittenResultForgotten) {
-                return node.colleagues.queue.onLoop { $0.archived([(id, token)]) }
-            }
-            #endif
             waiting.putBack([id])
             switch error {
             case .refused, .overloaded, .unsupported:

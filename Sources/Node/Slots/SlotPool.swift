@@ -226,12 +226,6 @@ actor SlotPool {
     private func run(_ assignment: Assignment) {
         let attempt = assignment.attempt
         guard let handler = handlers[assignment.spec.type] else {
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.typesIgnored) {
-                let failure = TaskFailure(type: "unknown_task_type", message: "no handler", isRetryable: false)
-                return node.scheduler.execute { [self] in onLoop { $0.ended(attempt, .failed(failure)) } }
-            }
-            #endif
             // Its owner did not know that: it goes to another node. Not from here: the machine is in the middle of handing
             // out slots.
             return node.scheduler.execute { [self] in onLoop { $0.giveBack(attempt) } }
@@ -445,9 +439,6 @@ actor SlotPool {
 
     private func tellBegun() {
         guard !begun.isEmpty, let view else { return }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.beginningsNotTold) { return begun.removeAll() }
-        #endif
         var byOwner: [NodeName: [AttemptID]] = [:]
         for attempt in begun {
             if let owner = view.ledger(attempt.ledger)?.primary.name { byOwner[owner, default: []].append(attempt) }

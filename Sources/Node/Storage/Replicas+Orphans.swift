@@ -34,9 +34,6 @@ extension Replicas {
 
     /// The last term in which the ledger had all that the copy here holds, as far as this process knows.
     private func lastTerm(of copy: LedgerCopy) -> Term {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.offeredCopyDropped) { return copy.last.term }
-        #endif
         return max(copy.last.term, reconciled[copy.id] ?? Term(0))
     }
 
@@ -120,9 +117,6 @@ extension Replicas {
 
     /// Others have all that the copy here holds. The ledger's primary may count on it nevertheless, by what it was told before.
     private func bequeathed(_ id: LedgerID) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.offeredCopyDropped) { return drop(id) }
-        #endif
         bequests[id] = nil
         offers.remove(id)
         guard let view, let ledger = view.ledger(id), mayCount(ledger, view) else { return drop(id) }

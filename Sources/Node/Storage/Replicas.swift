@@ -31,11 +31,6 @@ final class Replicas: @unchecked Sendable {
         self.node = node
         self.closed = Dictionary(closed.map { ($0.ledger, $0) }, uniquingKeysWith: { first, _ in first })
         for copy in recovered {
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.recoverySkipsLedger), copy.id == recovered.last?.id, recovered.count > 1 {
-                continue
-            }
-            #endif
             replicas[copy.id] = Replica(recovered: copy)
             offers.insert(copy.id)
         }
@@ -108,9 +103,6 @@ final class Replicas: @unchecked Sendable {
     }
 
     private func whenDurable(_ answer: ReplicaReply, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.backupAcksBeforeDisk) { return reply(answer) }
-        #endif
         switch answer {
         case .held, .sealed, .mismatch:
             node.ledgers.whenDurable { reply(answer) }
@@ -126,12 +118,6 @@ final class Replicas: @unchecked Sendable {
     private func replica(
         _ id: LedgerID, asked term: Term, _ change: (inout Replica, inout [JournalRecord]) -> ReplicaReply
     ) -> ReplicaReply {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.noSeal), node.colleagues.queue.onLoop({ $0.term(of: id) }) != nil {
-            var unwritten: [JournalRecord] = []
-            return change(&replicas[id, default: Replica(id: id)], &unwritten)
-        }
-        #endif
         // The primary of a ledger does not follow another one: a view makes it step down first.
         if let own = node.colleagues.queue.onLoop({ $0.term(of: id) }) { return .sealed(own) }
         // A ledger that the view does not list any more is gone for good, and so is a node that still serves it.
@@ -168,9 +154,6 @@ final class Replicas: @unchecked Sendable {
     /// what was not there any more then is not there now. A late primary of before must not commit by a copy here. What the
     /// copies are good for the present view will tell.
     func recall(_ view: View) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.viewNotRecalled) { return }
-        #endif
         self.view = view
         seal(by: view)
     }

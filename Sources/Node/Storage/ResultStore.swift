@@ -269,9 +269,6 @@ final class ResultStore: @unchecked Sendable {
         remove(
             needs.keys.sorted().filter { id in
                 guard let file = kept[id], file.since < askedAt else { return false }
-                #if PLANTED_BUGS
-                if PlantedBug.isActive(.neededResultRemoved) { return true }
-                #endif
                 switch needs[id] {
                 case .obsolete: return true
                 // An outcome that names it may still be on its way to the task's next owner.
@@ -405,9 +402,6 @@ final class ResultStore: @unchecked Sendable {
             if let part, !part.isEmpty, end < Int(request.byteCount) {
                 return scrub(request, from: end, checksum, completion)
             }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.damageOverlooked) { return completion(.whole) }
-            #endif
             guard end == Int(request.byteCount), checksum.value == request.checksum else {
                 giveUp(request.id)
                 return completion(.gone)

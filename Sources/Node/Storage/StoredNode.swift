@@ -80,18 +80,9 @@ package struct StoredNode: Sendable {
                 store: StoreID(random.next()))
             record = VoterRecord(generation: Generation(0))
         }
-        #if PLANTED_BUGS
-        let before = record.generation
-        if PlantedBug.isActive(.viewForgotten) { record = VoterRecord(generation: before) }
-        #endif
         record.generation = record.nextGeneration(
             millisecondsSince1970: scheduler.microsecondsSince1970 / 1000)
 
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.generationFromClock) {
-            record.generation = Generation(scheduler.microsecondsSince1970 / 1000)
-        }
-        #endif
         var stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
         func recover() throws -> RecoveredJournal {
             let owner = StoreHolder(name: configuration.name, store: identity.journal ?? identity.store)
@@ -101,9 +92,6 @@ package struct StoredNode: Sendable {
         if recovered.isNew, record.view != nil {
             // It has been a member, and its journal was set aside or is lost: copies that are counted on under the old
             // identity are not here.
-            #if PLANTED_BUGS
-            let lost = identity.store
-            #endif
             identity.store = StoreID(random.next())
             identity.journal = nil
             try Journal.clear(volume, recovered)
@@ -111,9 +99,6 @@ package struct StoredNode: Sendable {
             if try volume.list().contains(StoredJournal.leftOutFile) {
                 try volume.performNow([.remove(StoredJournal.leftOutFile), .syncFolder])
             }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.newJournalOldStore) { identity.store = lost }
-            #endif
             stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
             recovered = try recover()
             logger.warning("the journal is new: what this node held has to come from its peers")

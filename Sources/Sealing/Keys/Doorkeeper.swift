@@ -145,9 +145,6 @@ public final class Doorkeeper {
             return refuse(address, having: theirs, answeringUpTo: 0, at: now)
         }
         guard let id = DatagramSeal.key(of: bytes) else {
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.plainAccepted) { return accept(bytes, as: nil, from: address, at: now) }
-            #endif
             return acceptsPlain
                 ? accept(bytes, as: nil, from: address, at: now)
                 : refuse(address, having: [], answeringUpTo: bytes.count, at: now)
@@ -160,11 +157,6 @@ public final class Doorkeeper {
             return .forged
         }
         guard bytes.count <= Limits.datagramBytes, let datagram = seal.open(bytes, with: key) else {
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.tagIgnored) {
-                return accept(bytes.dropFirst(DatagramSeal.bytes), as: id, from: address, at: now)
-            }
-            #endif
             failures.count += 1
             return .forged
         }

@@ -23,18 +23,12 @@ public struct KeyName: Hashable, Comparable, Sendable {
     }
 
     public var shard: KeyShard {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.keysFolded), orderingKey == nil { return KeyShard(rawValue: 0) }
-        #endif
         return orderingKey.map { KeyShard(of: $0, in: .ordering) } ?? KeyShard(of: key, in: .idempotency)
     }
 
     private var parts: (ExactText, ExactText?) { (ExactText(key), orderingKey.map(ExactText.init)) }
 
     public static func == (a: KeyName, b: KeyName) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.keysFolded) { return a.key == b.key && a.orderingKey == b.orderingKey }
-        #endif
         guard ExactText.areSame(a.key, b.key) else { return false }
         guard let first = a.orderingKey, let second = b.orderingKey else { return a.orderingKey == b.orderingKey }
         return ExactText.areSame(first, second)

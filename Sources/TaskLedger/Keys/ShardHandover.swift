@@ -87,9 +87,6 @@ extension TaskOwner {
             return
         }
         handover.rest = handover.moves.sorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.keysNotShipped) { handover.rest = [] }
-        #endif
         skipEmpty(&handover, in: index)
         handover.stage = handover.rest.isEmpty ? .shipped : .shipping(isUnderWay: false)
         ledgers[index].handover = handover

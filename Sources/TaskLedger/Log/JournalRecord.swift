@@ -149,9 +149,6 @@ public struct StoredLedgers: Sendable {
             }
             let mayJump = withGap.contains(id)
             try Self.add(entries, committed, to: &stored.held, mayJump: mayJump)
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.snapshotWithoutTail) { return }
-            #endif
             try Self.add(entries, committed, to: &stored.snapshot, mayJump: mayJump)
         case .entries(_, .incoming, let entries, let committed):
             guard stored.incoming != nil else { throw .noCopyBegun(id) }

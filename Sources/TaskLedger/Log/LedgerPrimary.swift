@@ -153,16 +153,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Up to where all have the entries that have to.
     private var held: UInt64 {
-        #if PLANTED_BUGS
-        let durable = PlantedBug.isActive(.ackBeforeOwnDisk) ? copy.last.sequence : durable
-        #endif
         var held = min(copy.last.sequence, durable)
-        #if PLANTED_BUGS
-        let listed = PlantedBug.isActive(.ackBeforeBackup) ? [] : followers
-        let followers =
-            PlantedBug.isActive(.oneBackupIsEnough)
-            ? Array(listed.filter(isRequired).sorted { $0.acknowledged > $1.acknowledged }.prefix(1)) : listed
-        #endif
         for follower in followers where isRequired(follower) { held = min(held, follower.acknowledged) }
         return held
     }
@@ -378,23 +369,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// The learner holds enough: the voters may list it.
     private mutating func ask(_ index: Int, _ effects: inout [ReplicationEffect]) {
         let follower = followers[index]
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.learnerListedEarly), !follower.isBackup, joint == nil {
-            joint = follower.holder
-            return effects.append(.askToList(id, term, learner: follower.holder, view: viewNumber))
-        }
-        #endif
         guard !follower.isBackup, joint == nil, case .streaming = follower.progress else { return }
         guard follower.acknowledged >= max(inherited, committed) else {
             if copy.last.sequence - follower.acknowledged <= Limits.awaitedEntries { awaited = follower.holder }
             return
         }
         awaited = nil
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.learnerNotAwaited) {
-            return effects.append(.askToList(id, term, learner: follower.holder, view: viewNumber))
-        }
-        #endif
         joint = follower.holder
         effects.append(.askToList(id, term, learner: follower.holder, view: viewNumber))
     }
@@ -476,12 +456,6 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     private mutating func report(_ index: Int, _ effects: inout [ReplicationEffect]) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.backupDroppedWithoutView) {
-            followers.remove(at: index)
-            return
-        }
-        #endif
         effects.append(.unreachable(id, term, backup: followers[index].holder, view: viewNumber))
     }
 

@@ -69,9 +69,6 @@ public struct LedgerState: Sendable {
 
     mutating func forgot(upTo id: TaskID?, counts: TaskCounts? = nil) {
         horizon = [id, horizon].compactMap(\.self).max()
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.countsNotCopied) { return }
-        #endif
         if let counts { forgottenCounts = counts }
     }
 
@@ -137,15 +134,9 @@ public struct LedgerState: Sendable {
         if let key = record.spec.orderingKey {
             record.ordinal = lanes.join(record.id, key)
             if !lanes.isFirst(record.id, of: key) { record.block() }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.orderIgnored) { record.unblock() }
-            #endif
         }
         add(record)
         if let binding = acceptance.periodBinding { keys.bind(binding, at: nil) }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.keyNotBound) { return }
-        #endif
         if let binding = acceptance.binding { keys.bind(binding, at: acceptance.enqueuedAt) }
     }
 

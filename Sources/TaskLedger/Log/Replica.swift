@@ -39,9 +39,6 @@ public struct Replica: Sendable {
     }
 
     public mutating func seal(_ term: Term, into records: inout [JournalRecord]) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.noSeal) { return }
-        #endif
         guard term > copy.seen else { return }
         copy.see(term)
         records.append(.seen(copy.id, term))
@@ -142,9 +139,6 @@ public struct Replica: Sendable {
 
     /// A primary's log only grows: a copy that ends before what is held from the same term was sent before that.
     private func isOutdated(_ request: CopyRequest) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.outdatedCopyTaken) { return false }
-        #endif
         return copy.last.term == request.term && request.place < copy.last
     }
 

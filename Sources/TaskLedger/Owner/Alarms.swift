@@ -58,14 +58,6 @@ extension TaskOwner {
         if record.status == .processing {
             return lookAtWorker(of: record, in: index, at: now, timestamp: timestamp)
         }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.expiryIgnored), record.status == .scheduled {
-            guard record.due.map({ $0 <= now }) ?? true else { return }
-            ledgers[index].primary.becomeDue(record.id)
-            if let due = ledgers[index].primary.state[record.id] { queue(due, in: index) }
-            return
-        }
-        #endif
         let hasRested = leases.revoked[record.id].map { $0 <= now } ?? false
         let isLate = record.expires.map { $0 <= now } ?? false
         if isLate, record.status == .pending || record.status == .scheduled || record.status == .blocked {

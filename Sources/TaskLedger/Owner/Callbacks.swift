@@ -31,14 +31,6 @@ extension TaskOwner {
     }
 
     private func mayOwe(_ record: TaskRecord, in index: Int) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.calledBackAgain) { return record.status.isFinal && record.spec.callbackURL != nil }
-        if PlantedBug.isActive(.callbackLeftBehind), let token = record.finalToken,
-            token.term < ledgers[index].primary.term
-        {
-            return false
-        }
-        #endif
         return record.owesCallback
     }
 
@@ -95,12 +87,7 @@ extension TaskRecord {
 
     /// The task that tells of its end.
     fileprivate func delivery(at now: Instant) -> Acceptance? {
-        guard let url = spec.callbackURL, var id = deliveryID else { return nil }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.calledBackAgain) {
-            id = TaskID(high: id.high, low: id.low ^ UInt64(bitPattern: now.nanoseconds) & 0xFFFF_FFFF)
-        }
-        #endif
+        guard let url = spec.callbackURL, let id = deliveryID else { return nil }
         var delivery = TaskSpec(
             type: TaskSpec.deliveryType, payload: CallbackMessage(of: self, to: url).payload, priority: spec.priority,
             queue: TaskSpec.deliveryQueue, retry: TaskSpec.deliveryRetry, timeout: TaskSpec.deliveryTimeout,

@@ -133,9 +133,6 @@ extension TaskOwner {
 
     mutating func forgetLetter(_ record: TaskRecord, in index: Int) {
         letterGoes(record, in: index)
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.purgeNotWritten) { return }
-        #endif
         self.record(.forgotten(record.id), in: index)
     }
 }

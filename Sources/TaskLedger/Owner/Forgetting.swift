@@ -86,12 +86,7 @@ extension TaskOwner {
             record.isLetter
             ? ledgers[index].unwrittenLetters.remove(id) != nil : ledgers[index].unwritten.remove(id)
         guard isNews else { return }
-        #if PLANTED_BUGS
-        let staysApart = !PlantedBug.isActive(.stepsInLine)
-        #else
-        let staysApart = true
-        #endif
-        if staysApart, let workflow = record.spec.workflow?.workflow,
+        if let workflow = record.spec.workflow?.workflow,
             isHeldByWorkflow(record, in: index) || mayBeMended(workflow, in: index)
         {
             ledgers[index].apart[workflow, default: SortedChunks()].include(id)

@@ -29,9 +29,6 @@ extension TaskOwner {
     ) -> Int {
         guard !isPaused, limit > 0 else { return 0 }
         dropOldCredits(at: now)
-        #if PLANTED_BUGS
-        let serves = PlantedBug.isActive(.typesIgnored) ? { _ in true } : serves
-        #endif
         var kept: [ReadyQueues.Item] = []
         var granted: [(ledger: Int, assignment: Assignment)] = []
         var size = 0
@@ -69,12 +66,6 @@ extension TaskOwner {
                 continue
             }
             let lease = give(record, in: index)
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.doubleGrant) {
-                kept.append(taken)
-                continue
-            }
-            #endif
             self.record(.leased(record.id, lease), in: index)
             useCredit(record.spec.queue)
         }

@@ -69,18 +69,9 @@ extension TaskOwner {
         _ specs: [TaskSpec], ids: [TaskID], isAgain: [Bool], home ledger: LedgerID, request: UInt64, at now: Instant
     ) throws(KeyedRefusal) -> [KeyedDecision] {
         guard let index = index(of: ledger) else { throw .notHome }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.stateCopied) { _ = ledgers[index].primary.state.sortedIDs }
-        #endif
         let isWorkflow = specs.first?.isWorkflow == true
         for spec in isWorkflow ? specs.prefix(1) : specs[...] {
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.strangerDecides) { continue }
-            #endif
             guard let shard = spec.homeShard, ledgers[index].shards.contains(shard) else { throw .notHome }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.frozenSlotTakes) { continue }
-            #endif
             if ledgers[index].handover?.isFrozen(shard) == true { throw .moving }
         }
         if isWorkflow {
@@ -151,9 +142,6 @@ extension TaskOwner {
         let bytes = ((keys ?? specs.compactMap(\.keyName)) + unique).reduce(0) {
             $0 + KeyBindings.cost(of: PackedName($1))
         }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.keysUnbounded) { return nil }
-        #endif
         func fits() -> Bool { ledgers[index].primary.state.keys.cost + bytes <= settings.maxKeyBytes }
         guard bytes > 0, !fits() else { return nil }
         ledgers[index].primary.pruneKeys(at: now, upTo: max(specs.count, settings.tasksPerStep))
@@ -183,9 +171,6 @@ extension TaskOwner {
     /// Whether a task that only an earlier primary has accepted may be: its key stands for no other task, and no other
     /// ledger may have bound it since. Nor has it been free for anybody in the meantime, unless the task was committed.
     func isFree(_ acceptance: Acceptance, _ isBequest: Bool, in index: Int, at now: Instant) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.boundKeyAdopted) { return true }
-        #endif
         guard let shard = acceptance.spec.homeShard else { return true }
         guard isBequest || acceptance.spec.unique == nil else { return false }
         guard ledgers[index].shards.contains(shard), ledgers[index].handover?.isFrozen(shard) != true else {

@@ -10,11 +10,6 @@ public import ApusPrimitives
 extension TaskOwner {
     /// Room for new tasks.
     public var room: Int {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.outcomesTakeRoom) {
-            return max(0, settings.maxQueued - openCount - admitted.count - unwrittenCount)
-        }
-        #endif
         return max(0, settings.maxQueued - openCount - admitted.count)
     }
 

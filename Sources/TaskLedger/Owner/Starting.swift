@@ -19,9 +19,6 @@ extension TaskOwner {
         var kept: [ReadyQueues.Item] = []
         while slots.free > 0, let taken = ready.popHead() {
             guard let (index, record) = live(taken) else { continue }
-            #if PLANTED_BUGS
-            let now = PlantedBug.isActive(.expiryIgnored) ? Instant.zero : now
-            #endif
             if let expires = record.expires, expires <= now {
                 // It was nobody's turn.
                 ready.putBack(CollectionOfOne(taken))
@@ -40,15 +37,6 @@ extension TaskOwner {
                 record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery || isUnwitnessed(record, in: index)
                 || record.seldom != nil || record.spec.hasNovelties || record.run > 1 && record.spec.workflow != nil
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.onceBeforeCommit), !isSolitary {
-                self.record(.leased(record.id, lease), in: index)
-                useCredit(record.spec.queue)
-                effects.append(.start(assignment))
-                slots.occupy(isReserved: false)
-                continue
-            }
-            #endif
             self.record(.leased(record.id, lease), in: index, then: waits ? .start(assignment) : nil)
             meters.noteStart(record, attempt: record.attempts + 1, at: now)
             useCredit(record.spec.queue)
@@ -65,9 +53,6 @@ extension TaskOwner {
     /// A start that takes the process down at once may leave no trace, here or anywhere. A node that inherits the task cannot
     /// know; if its start left none either, the task would take one node after the other down, and never be blamed.
     private func isUnwitnessed(_ record: TaskRecord, in index: Int) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.unwitnessedStarts) { return false }
-        #endif
         return ledgers[index].inheritedUpTo.map { record.id <= $0 } ?? false
     }
 

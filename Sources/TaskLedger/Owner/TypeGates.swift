@@ -84,9 +84,6 @@ struct TypeGates: Sendable {
     private mutating func update(_ type: String, _ ready: inout ReadyQueues, _ change: (inout TypeGate) -> Void) {
         guard let place = byType.index(forKey: type) else { return }
         change(&byType.values[place])
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.typeLimitIgnored) { return }
-        #endif
         ready.setClosed(byType[type]?.isClosed == true, type)
     }
 

@@ -28,13 +28,6 @@ extension TaskOwner {
                 in: index, candidates: candidates, suspects: suspects, heir: heirs[ledgers[index].primary.id],
                 copies: copies, at: now, isLinked: isLinked, into: &replication)
             if !ledgers[index].isHome {
-                #if PLANTED_BUGS
-                let isDone = PlantedBug.isActive(.retiredWithOutcomes) && ledgers[index].primary.state.openCount == 0
-                if isDone {
-                    let primary = ledgers[index].primary
-                    effects.append(.drained(primary.id, primary.term, view: primary.viewNumber))
-                }
-                #endif
                 if ledgers[index].primary.state.tasks.isEmpty, ledgers[index].shards.isEmpty {
                     let primary = ledgers[index].primary
                     ledgers[index].drainedIn = primary.viewNumber

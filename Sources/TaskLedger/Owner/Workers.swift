@@ -158,9 +158,6 @@ extension TaskOwner {
                 stopped.append(StoppedLease(lease, record.map { reason(for: attempt, $0) } ?? .lost))
                 continue
             }
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.workerNotHeard) { continue }
-            #endif
             let silence = Duration.milliseconds(Int64(visit.silence))
             if visit.isFarewell {
                 leases.workers.shorten(attempt.id, to: silence, at: now, desk: desk)
@@ -232,11 +229,6 @@ extension TaskOwner {
         } else if watch.heardBy <= now {
             // Nobody hears of a beginning that takes the worker down at once. The second time that may be what it was.
             let isBlamed = lease.isStarted || record.idleLeases > 0
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.workerOnceAgain) {
-                return takeBack(record, lease, in: index, timestamp: timestamp)
-            }
-            #endif
             interrupt(record, lease, isBlamed: isBlamed, in: index, timestamp: timestamp)
         } else {
             let failure = TaskFailure(

@@ -14,9 +14,6 @@ public import ApusPrimitives
 extension TaskOwner {
     /// A task of the queue was leased.
     mutating func useCredit(_ queue: String) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.creditNotUsed) { return }
-        #endif
         if limits.useCredit(queue) { reconsider(queue) }
     }
 

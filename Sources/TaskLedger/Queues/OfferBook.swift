@@ -228,14 +228,6 @@ public struct OfferBook: Sendable {
     private func item(_ offer: Offer, from name: NodeName, _ number: LedgerID) -> ReadyQueue.Item {
         let grain = Limits.offerAge.nanoseconds
         let rest = (offer.enqueuedAt.nanoseconds % grain + grain) % grain
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.ownTasksFirst) {
-            let enqueuedAt = offer.enqueuedAt - (name == me ? Limits.agingWeight * 100 : .zero)
-            return ReadyQueue.Item(
-                id: offer.id, ledger: number, priority: offer.priority, enqueuedAt: enqueuedAt,
-                ticket: .init(run: 0, attempts: 0, changes: 0), queue: offer.queue, key: offer.key, type: offer.type)
-        }
-        #endif
         return ReadyQueue.Item(
             id: offer.id, ledger: number, priority: offer.priority,
             enqueuedAt: offer.enqueuedAt - .nanoseconds(rest - (ranks[name] ?? 0)),

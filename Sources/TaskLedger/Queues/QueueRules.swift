@@ -47,11 +47,7 @@ extension TaskOwner {
     /// Takes the queue out of the order of the ready tasks, or back into it.
     mutating func reconsider(_ queue: String) {
         let isPaused = limits.isPaused(queue)
-        #if PLANTED_BUGS
-        let isBlocked = isPaused && !PlantedBug.isActive(.pauseIgnored) || limits.lacksCredits(queue)
-        #else
         let isBlocked = isPaused || limits.lacksCredits(queue)
-        #endif
         limits.noteStarving(queue, hasReady: readyOf[queue] != nil)
         guard isBlocked != ready.isBlocked(queue) else { return }
         readyCount += (readyOf[queue] ?? 0) * (isBlocked ? -1 : 1)

@@ -65,9 +65,6 @@ struct ReadyQueue: Sendable {
 
     /// - Parameter weight: how much waiting outweighs one level of priority.
     init(weight: Duration = Limits.agingWeight) {
-        #if PLANTED_BUGS
-        let weight = PlantedBug.isActive(.priorityIgnored) ? .zero : weight
-        #endif
         self.weight = weight
     }
 
@@ -126,9 +123,6 @@ struct ReadyQueue: Sendable {
 
     /// The task of an item that is in the queue is not ready any more.
     mutating func remove(_ item: Item) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.lapsedLeads) { return }
-        #endif
         _ = remove(item, for: nil)
     }
 

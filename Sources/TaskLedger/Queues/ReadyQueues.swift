@@ -38,9 +38,6 @@ struct ReadyQueues: Sendable {
     func isOwn(queue: String) -> Bool { ownQueues?.contains(queue) ?? true }
 
     func isOwn(_ type: String) -> Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.typesIgnored) { return true }
-        #endif
         return served?.contains(type) ?? true
     }
 
@@ -83,9 +80,6 @@ struct ReadyQueues: Sendable {
     private var own: ReadyQueue.Choice { ownTypes(in: ownQueues) }
 
     private func ownTypes(in queues: [String]?) -> ReadyQueue.Choice {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.typesIgnored) { return all.choice(in: queues, where: isStartable) }
-        #endif
         return served.map { all.choice(of: $0, in: queues, where: isStartable) }
             ?? all.choice(in: queues, where: isStartable)
     }

@@ -65,12 +65,7 @@ extension TaskRecord {
             state.status = .scheduled
             state.due = Timestamp(milliseconds: id.createdAt.milliseconds + Int64(clamping: spec.delay))
         }
-        #if PLANTED_BUGS
-        let isEver = PlantedBug.isActive(.presentForPast)
-        #else
-        let isEver = false
-        #endif
-        for (at, change) in past where isEver || at <= time { state.apply(change, wallClock) }
+        for (at, change) in past where at <= time { state.apply(change, wallClock) }
         if state.status == .scheduled, let due = state.due, due <= time {
             state.status = .pending
             state.due = nil

@@ -207,9 +207,6 @@ public struct TaskRecord: Hashable, Sendable {
             failures &+= 1
             end(.failed, token, at)
         case .rescheduled(_, let token, let failure, let due, let at):
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.retriesNotCounted) { failures &-= 1 }
-            #endif
             guard lease?.token == token else { return }
             remember(.attemptFailed(failure), token, at, due: due)
             self.failure = failure
@@ -221,12 +218,6 @@ public struct TaskRecord: Hashable, Sendable {
             if token == .inLostLedger { interruptions &+= 1 }
             guard lease?.token == token else { return }
             remember(.interrupted(isBlamed: isBlamed), token, at)
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.interruptionCountedAsFailure) { failures &+= 1 }
-            #endif
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.checkpointDropped) { checkpoint = [] }
-            #endif
             if isBlamed { interruptions &+= 1 }
             if lease?.isStarted == false { idleLeases &+= 1 }
             lease = nil
@@ -299,11 +290,7 @@ public struct TaskRecord: Hashable, Sendable {
         interruptions = 0
         pardoned = 0
         isCancelRequested = false
-        #if PLANTED_BUGS
-        isCalledBack = isCalledBack && PlantedBug.isActive(.newRunUntold)
-        #else
         isCalledBack = false
-        #endif
         startedAt = nil
         worker = nil
         finishedAt = nil

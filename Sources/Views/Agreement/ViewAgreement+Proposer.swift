@@ -99,9 +99,6 @@ extension ViewAgreement {
         if attempt.isForced, !isOutbidding, isMajority(attempt.votes) { return abandonBallot(at: now) }
         // What may have been chosen in a lower ballot has to be proposed again.
         if settings.mutation == .aloneIgnoresAccepted, !isMajority(attempt.votes) { best = nil }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.ownWishFirst), desired != nil { best = nil }
-        #endif
         guard let view = best?.view ?? desired, attempt.isForced == view.isForced(after: current) || best != nil else {
             // The wish has passed. Only the own vote, not on disk yet, may tell of an accepted view: then try again.
             abandonBallot(at: now)

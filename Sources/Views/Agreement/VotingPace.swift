@@ -42,9 +42,6 @@ struct VotingPace: Sendable {
         let taken = now - questions.remove(at: index).at
         let unit = max(usual.nanoseconds, 1)
         let times = taken.nanoseconds.multipliedReportingOverflow(by: Int64(Self.spare))
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.shortPhases) { return }
-        #endif
         factor = times.overflow ? Self.greatest : Int(min(times.partialValue / unit + 1, Int64(Self.greatest)))
     }
 }

@@ -79,9 +79,6 @@ public struct StartPermit: Sendable {
     /// From then on nothing may be started; nil: not now either, since no majority has answered.
     public var expiresAt: Instant? {
         guard isMember, answers.count >= majority else { return nil }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.fenceFromNewestAnswer) { return answers.map(\.sentAt).max().map { $0 + Limits.fence } }
-        #endif
         // The majority's oldest request, when the newest ones are chosen.
         return answers.map(\.sentAt).sorted(by: >)[majority - 1] + Limits.fence
     }

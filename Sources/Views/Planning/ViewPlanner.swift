@@ -47,10 +47,7 @@ public enum ViewPlanner {
         let shards = ShardPlan(after: view, next, observed.shippedShards)
         next.shards = shards.shards
         next.moves = shards.moves
-        var changes = observed.changes.filter { $0.view == view.number }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.settingsMadeAgain) { changes = observed.changes }
-        #endif
+        let changes = observed.changes.filter { $0.view == view.number }
         next.settings = next.settings.applying(changes, in: next.number)
         guard forcing == nil, !plan.isForced else { return next }
 

@@ -1,14 +1,10 @@
-#if PLANTED_BUGS
-import ApusPrimitives
-#endif
-
 /// What a process of the runner is asked to do: one line of JSON; the answer is a `SimulationReport`.
 package struct SimulationRequest: Codable, Sendable {
     package var seed: UInt64
     /// `name=value` each: see `PlanSettings`.
     package var settings: [String]
     package var isTraced = false
-    /// The raw value of a `PlantedBug`.
+    /// The name of a bug in `Tests/planted-bugs.patch`.
     package var bug: String?
 
     package init(seed: UInt64, settings: [String]) {
@@ -28,24 +24,11 @@ package struct SimulationRequest: Codable, Sendable {
     }
 
     private func plant() throws {
-        #if PLANTED_BUGS
-        PlantedBug.active = nil
-        guard let bug else { return }
-        guard let known = PlantedBug(rawValue: bug) else { throw Refusal(description: "there is no bug \"\(bug)\"") }
-        PlantedBug.active = known
-        #else
         guard bug == nil else {
             throw Refusal(description: "this build has no planted bugs: use scripts/simulate --mutants")
         }
-        #endif
     }
 
     /// All that this build has.
-    package static var bugs: [String] {
-        #if PLANTED_BUGS
-        PlantedBug.allCases.map(\.rawValue)
-        #else
-        []
-        #endif
-    }
+    package static var bugs: [String] { [] }
 }

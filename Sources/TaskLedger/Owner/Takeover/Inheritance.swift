@@ -70,9 +70,6 @@ extension TaskOwner {
     /// Goes on with what was inherited. To be called in each turn while `isPassing`.
     public mutating func pass(at now: Instant) {
         var rest = settings.tasksPerStep
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.passageAtOnce) { rest = .max }
-        #endif
         for index in ledgers.indices {
             if let last = ledgers[index].inheritance?.now { ledgers[index].inheritance?.now = max(last, now) }
             while rest > 0, ledgers[index].inheritance != nil {
@@ -122,16 +119,10 @@ extension TaskOwner {
         case .pending:
             queue(record, in: index)
         case .scheduled:
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.takeoverForgetsDelays) { return }
-            #endif
             setAlarm(at: record.due ?? now, for: id, in: index)
         case .processing:
             guard let lease = record.lease else { return }
             let attempt = AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token)
-            #if PLANTED_BUGS
-            if PlantedBug.isActive(.workerNotWatched), lease.silence != nil { return }
-            #endif
             if lease.silence == nil {
                 leases.doubtful[id] = attempt
             } else {

@@ -144,9 +144,6 @@ extension TaskOwner {
     private mutating func revokeLeases(
         notHeldBy members: Set<NodeID>, _ leaseRests: (NodeID) -> Instant?, at now: Instant, timestamp: Timestamp
     ) -> [LedgerID: Int] {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.leasesOfTheDeadKept) { return [:] }
-        #endif
         var begun: [LedgerID: Int] = [:]
         for index in ledgers.indices {
             for id in ledgers[index].primary.state.leased {

@@ -50,9 +50,6 @@ extension TaskOwner {
 
     /// Before its value is recorded: a key that names an open signal does no harm, a value without its key is lost.
     mutating func keepSignal(_ record: TaskRecord, in index: Int, at now: Instant) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.signalNotKept) { return }
-        #endif
         guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
         let binding = KeyBinding(
             name: Uniqueness.holder(of: lane), body: BodyDigest(high: 0, low: 0), task: record.id,

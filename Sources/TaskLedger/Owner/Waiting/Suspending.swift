@@ -112,9 +112,6 @@ extension TaskRecord {
 
     /// It stays blocked, whatever the tasks before it do.
     var isHeldBack: Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.answerNotAwaited), spec.isWait, !parents.isEmpty { return false }
-        #endif
         return spec.isWait || spec.isWorkflow || isSuspended || awaitsGroup
     }
 
@@ -143,9 +140,6 @@ extension TaskRecord {
 
     /// Its lease has ended.
     mutating func suspend(_ suspension: Suspension, until due: Instant) {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.pauseCounted) { failures &+= 1 }
-        #endif
         if let saved = suspension.checkpoint { checkpoint = saved }
         awaited = Array(awaited(after: suspension).suffix(Limits.awaited))
         awaitsAny = suspension.isAny
@@ -165,9 +159,6 @@ extension TaskRecord {
             all[place].outcome?.result = nil
         }
         awaited = all
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.wokenEarly) { return resume(at) }
-        #endif
         if awaitsAny || !isSuspended { resume(at) }
     }
 

@@ -17,9 +17,6 @@ extension TaskOwner {
     /// - Returns: the task that has taken it in; nil: none has.
     mutating func takeIn(_ spec: TaskSpec, _ id: TaskID, in index: Int, at now: Instant) -> TaskID? {
         guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.repeatAccepted), !spec.isSignal { return nil }
-        #endif
         let last = ledgers[index].primary.state.lastTask(of: lane)
         if let last { reach(last, in: index) }
         guard unique.onRepeat != .keep else { return keep(last, for: spec, id, lane, in: index, at: now) }
@@ -35,9 +32,6 @@ extension TaskOwner {
         change.binding =
             binding(of: spec, to: last, at: now)
             ?? KeyBinding(name: mark, body: BodyDigest(high: 0, low: 0), task: last, until: now + Limits.takenMemory)
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.takenInTwice) { change.binding = nil }
-        #endif
         amend(last, change, in: index)
         return last
     }
@@ -82,9 +76,6 @@ extension TaskOwner {
 
 extension TaskRecord {
     fileprivate var isUnleased: Bool {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.takenInTooLate) { return true }
-        #endif
         return run == 1 && attempts == 0
     }
 

@@ -53,13 +53,8 @@ extension TaskOwner {
             !ledgers[index].primary.isCongested
         else { return .full }
         let refs = Set(parts.map(\.ref))
-        #if PLANTED_BUGS
-        let mayRepeat = PlantedBug.isActive(.addedAgain)
-        #else
-        let mayRepeat = false
-        #endif
         let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.step(ref) == nil } }
-        guard mayRepeat || specs.allSatisfy({ $0.workflow.map { isFree($0.ref) } ?? false }) else { return .taken }
+        guard specs.allSatisfy({ $0.workflow.map { isFree($0.ref) } ?? false }) else { return .taken }
         acceptTogether(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
         // Its group may be over already.
         if specs.contains(where: { $0.join != nil }) { stirred.insert(root) }

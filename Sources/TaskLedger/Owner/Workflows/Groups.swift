@@ -53,11 +53,7 @@ extension TaskOwner {
             let group = ledgers[index].workflows[root]?.group(name)
             // Without its last part a group is never whole.
             let broken = gate.flatMap { $0.status.isFinal ? $0.id : nil }
-            #if PLANTED_BUGS
-            let isOver = (PlantedBug.isActive(.joinedEarly) ? group?.waiting.isEmpty : group?.isOver) ?? true
-            #else
             let isOver = group?.isOver ?? true
-            #endif
             if let failure = broken ?? (join.onFailure == .run ? nil : group?.failure) {
                 end(step, since: failure, join.onFailure, in: index, timestamp)
             } else if isOver, gate == nil {

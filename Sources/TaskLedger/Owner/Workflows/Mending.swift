@@ -143,9 +143,6 @@ extension TaskOwner {
 
     /// The steps that a compensation has undone since they completed, and all that came after these.
     private static func undone(among members: [TaskRecord]) -> Set<TaskID> {
-        #if PLANTED_BUGS
-        if PlantedBug.isActive(.undoneNotRedone) { return [] }
-        #endif
         var ends: [TaskID: Int64] = [:]
         var children: [TaskID: [TaskID]] = [:]
         for step in members where step.spec.workflow?.isStep == true {

@@ -192,13 +192,8 @@ extension TaskOwner {
             } else {
                 owner.join(steps, of: root, in: index, timestamp)
             }
-            #if PLANTED_BUGS
-            let awaitsSteps = !PlantedBug.isActive(.stepsNotAwaited)
-            #else
-            let awaitsSteps = true
-            #endif
             let groups = owner.ledgers[index].workflows[root]?.groups ?? []
-            guard !awaitsSteps || steps.allSatisfy(hasEnded) && groups.allSatisfy(\.isOver) else { return }
+            guard steps.allSatisfy(hasEnded), groups.allSatisfy(\.isOver) else { return }
             let isFailed = record.failedBy != nil || !failed.isEmpty
             if isFailed, plan.pausesOnFailure, !record.isCancelRequested { return }
             if isFailed, !compensate(steps, members, hasEnded, on: &owner) { return }
@@ -237,17 +232,9 @@ extension TaskOwner {
             on owner: inout TaskOwner
         ) -> Bool {
             let completed = steps.filter { $0.status == .completed && $0.spec.workflow?.compensation != nil }
-            #if PLANTED_BUGS
-            let forwards = PlantedBug.isActive(.undoneForwards)
-            #else
-            let forwards = false
-            #endif
-            for step in completed.sorted(by: { forwards ? ends($0, before: $1) : ends($1, before: $0) }) {
+            for step in completed.sorted(by: { ends($1, before: $0) }) {
                 guard let followUp = step.spec.workflow?.compensation else { continue }
                 if let known = members.first(where: { $0.spec.workflow?.role == .compensation(step.id) }) {
-                    #if PLANTED_BUGS
-                    if PlantedBug.isActive(.undoneAtOnce) { continue }
-                    #endif
                     guard hasEnded(known) else { return false }
                     continue
                 }
