@@ -1758,7 +1758,7 @@ class _Answer(typing.NamedTuple):
 class _Reader:
     """Reads one answer in HTTP/1.1 from what a connection brings, for threads and for event loops.
 
-    `http.client` needs more than twice the processor time for a submission, and sends it in two packets.
+    With `http.client` a request takes twice the processor time, and leaves in two packets.
     """
 
     STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
