@@ -16,14 +16,12 @@ final class OrderChecker: @unchecked Sendable {
     private static let tolerance = Duration.seconds(1)
 
     private let world: World
-    private let plan: SimulationPlan
     private let stage: Stage
     private let submissions: Submissions
     /// Starts that passed over nothing although other nodes had something.
     private(set) var checks = 0
 
-    init(_ plan: SimulationPlan, _ stage: Stage, _ submissions: Submissions) {
-        self.plan = plan
+    init(_ stage: Stage, _ submissions: Submissions) {
         self.stage = stage
         self.submissions = submissions
         world = stage.world
@@ -33,8 +31,8 @@ final class OrderChecker: @unchecked Sendable {
     func began(_ index: Int) -> Violation? {
         let run = world.observations.runs[index]
         let since = world.now - Self.patience
-        guard isNetworkSteady, run.token.run == 1, run.token.attempt == 1, let known = submissions[run.task],
-            isPlain(known), isCalm(since: since)
+        guard run.token.run == 1, run.token.attempt == 1, let known = submissions[run.task],
+            isPlain(known), stage.isUndisturbed(since: since)
         else { return nil }
         for node in world.nodes {
             let found = node.look { [self] core -> TaskID? in
@@ -61,11 +59,6 @@ final class OrderChecker: @unchecked Sendable {
         return nil
     }
 
-    /// Otherwise an owner may lose its permit for a moment, or answer later than it is waited for.
-    private var isNetworkSteady: Bool {
-        plan.options["loss"] == 0 && world.settings.network.path.jitter < .milliseconds(200)
-    }
-
     /// It was ready as soon as it was accepted, and nobody has wished anything of it.
     private func isPlain(_ known: Submissions.Known) -> Bool {
         known.changesAsked == 0 && !known.isCancelAsked && !known.isRetryAsked && known.task.spec.delay == 0
@@ -76,14 +69,5 @@ final class OrderChecker: @unchecked Sendable {
         let queue = view.settings.queue(spec.queue)
         return !queue.isPaused && queue.rate == nil && queue.concurrency == nil
             && view.settings.type(spec.type) == TypeSettings(name: spec.type)
-    }
-
-    /// All nodes have been up, well, and in one view since then.
-    private func isCalm(since: Instant) -> Bool {
-        world.nodes.allSatisfy { node in
-            let machine = stage.machines[node.index]
-            return node.isUp && !node.isPaused && !stage.wasInTrouble(node.index, since: since)
-                && machine.installed?.number == stage.view?.number && machine.installedAt + .seconds(10) < since
-        }
     }
 }

@@ -155,6 +155,12 @@ final class QueueChecker: @unchecked Sendable {
             ?? checkConcurrency(queue, regime)
     }
 
+    /// A worker may hear of its lease at any time, so its start tells nothing of rates.
+    func beganAtWorker(_ index: Int) -> Violation? {
+        let run = world.observations.runs[index]
+        return submissions[run.task].flatMap { checkPause($0.task.spec.queue, run) }
+    }
+
     private func checkPause(_ queue: String, _ run: Observations.Run) -> Violation? {
         // With every copy of something the settings may have been lost as well.
         guard let since = submissions.pauses.pausedSince(queue), let before = leasedBefore[queue],

@@ -19,6 +19,7 @@ import ApusViews
 /// - Nothing of a queue starts at a node that knows it to be paused.
 /// - A task of a worker that is heard of is given to nobody else.
 /// - Of the tasks that a node owns no more run of a type than may.
+/// - The owner hears that a task has begun elsewhere.
 /// - An attempt gets what an earlier one was told to have saved.
 ///
 /// `@unchecked`: only touched by the world's thread.
@@ -366,6 +367,18 @@ final class RunChecker: @unchecked Sendable {
     }
 
     // MARK: Looks from outside
+
+    /// When a run has ended whose owner has had time to hear of its beginning.
+    func checkBeginning(of run: Observations.Run) -> Violation? {
+        guard run.worker == nil, world.now - run.began > .seconds(3), stage.isUndisturbed(since: run.began),
+            let (record, owner, isServed) = inspector.record(of: run.task), isServed, let lease = record.lease,
+            lease.token == run.token, !lease.isStarted
+        else { return nil }
+        return Violation(
+            .beginningUnknown,
+            "\(run.task) has run at node \(run.node) since \(run.began), and has not begun for node \(owner)",
+            at: world.now)
+    }
 
     /// Now and then: whether something better was passed over.
     func drawsPriorityCheck() -> Bool { random.next() & 7 == 0 }

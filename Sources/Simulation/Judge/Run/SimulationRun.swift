@@ -74,7 +74,7 @@ package final class SimulationRun: @unchecked Sendable {
         stage = Stage(world, isBeyond: plan.isBeyond)
         inspector = Inspector(stage, submissions, chronicle)
         queues = QueueChecker(plan, stage, inspector, submissions)
-        order = OrderChecker(plan, stage, submissions)
+        order = OrderChecker(stage, submissions)
         contacts = Contacts(stage, isOn: plan.checksFence)
         runs = RunChecker(plan, stage, inspector, submissions, contacts)
         answers = AnswerChecker(stage, inspector, submissions)
@@ -137,7 +137,10 @@ package final class SimulationRun: @unchecked Sendable {
             let end = run.end
             chronicle.note(
                 world.now, "node \(run.node) ends \(run.task) \(run.token): \(end.map { "\($0)" } ?? "")")
-            return after { [self] in injector.happened(.ended, at: run.node) }
+            return after { [self] in
+                found(runs.checkBeginning(of: run))
+                injector.happened(.ended, at: run.node)
+            }
         }
         chronicle.note(world.now, "node \(run.node) starts \(run.task) \(run.token)")
         runs.began(index)
@@ -145,6 +148,7 @@ package final class SimulationRun: @unchecked Sendable {
         guard run.worker == nil else {
             return after { [self] in
                 found(order.began(index))
+                found(queues.beganAtWorker(index))
                 meet(run)
             }
         }

@@ -338,6 +338,17 @@ final class Stage: @unchecked Sendable {
     /// No fault is under way, but for those of nodes that are down for good.
     var isCalm: Bool { machines.allSatisfy { $0.troubles == 0 || $0.isAway } }
 
+    /// All nodes have been up, well, and in one view since then. Their network loses nothing, and costs nobody a permit.
+    func isUndisturbed(since: Instant) -> Bool {
+        let path = world.settings.network.path
+        guard path.loss == 0, path.jitter < .milliseconds(200) else { return false }
+        return world.nodes.allSatisfy { node in
+            let machine = machines[node.index]
+            return node.isUp && !node.isPaused && !wasInTrouble(node.index, since: since)
+                && machine.installed?.number == view?.number && machine.installedAt + .seconds(10) < since
+        }
+    }
+
     /// Whether anything has happened to the node, or to what connects it, since then, or shortly before.
     func wasInTrouble(_ node: Int, since: Instant) -> Bool {
         let machine = machines[node]

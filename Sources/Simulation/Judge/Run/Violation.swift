@@ -49,6 +49,7 @@ package enum Property: String, CaseIterable, Sendable {
     case overtaken
     case outOfOrder = "out-of-order"
     case endlessPoison = "endless-poison"
+    case beginningUnknown = "beginning-unknown"
     // Views and ledgers
     case twoContents = "two-contents"
     case revokedToken = "revoked-token"
@@ -135,6 +136,7 @@ package enum Property: String, CaseIterable, Sendable {
         case .inversion: "a task starts before a better one that was ready at the same node"
         case .overtaken: "a worker is given a task though an older one has long been ready, at any node"
         case .outOfOrder: "tasks with one ordering key run at the same time, or not in their order"
+        case .beginningUnknown: "an owner does not hear that a task has begun, so it could not blame it for a crash"
         case .endlessPoison: "a task takes more nodes down than it may"
         case .twoContents: "a view has two contents"
         case .revokedToken: "a node would take a token whose revocation was answered"
