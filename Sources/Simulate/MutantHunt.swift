@@ -13,9 +13,9 @@ struct MutantHunt {
 
     /// What a bug is looked for with that shows only when many things come together; forced unless `settings` force it.
     private static let conditions = [
-        "outdated-copy-taken": ["delaying=1000", "reset=1000", "crash=500", "intensity=600", "load=80"],
-        "lapsed-leads": ["queues=4", "expiring=100", "load=1200", "slots=1", "wishes=0", "looks=300", "intensity=0"],
-        "unwitnessed-starts": ["copies=1", "poison=1", "intensity=0", "load=10"],
+        "outdated-copy-taken": ["queues=4", "settings=20", "load=400", "intensity=90"],
+        "lapsed-leads": ["queues=4", "settings=20", "load=400", "expiring=50", "looks=300", "wishes=0", "intensity=0"],
+        "unwitnessed-starts": ["copies=1", "poison=1", "intensity=20", "load=400"],
         "lent-uninformed": ["queues=4", "settings=20", "crash=1000", "intensity=160", "load=400"],
         "snapshot-without-tail": ["segment=8192", "load=400", "crash=1000", "intensity=160", "disk=12000", "heft=400"],
         "short-phases": ["latency=150000"],
@@ -33,8 +33,8 @@ struct MutantHunt {
         ],
         "change-holds-here": ["queues=4", "settings=20", "isolate=1000", "pause=300", "intensity=160", "load=80"],
         "settings-unvouched": ["topics=200", "isolate=1000", "intensity=160"],
-        "view-not-recalled": ["comeback=1000", "intensity=200"],
-        "offered-copy-dropped": ["comeback=1000", "intensity=200", "apart=0", "load=30"],
+        "view-not-recalled": ["comeback=1000", "intensity=100"],
+        "offered-copy-dropped": ["comeback=1000", "intensity=90", "apart=0", "load=30"],
         "passage-at-once": ["load=400", "intensity=90"],
         "state-copied": ["load=400", "keyed=20"],
         "strangers-welcome": ["stranger=1000"],
@@ -68,7 +68,9 @@ struct MutantHunt {
         "worker-once-again": ["workers=4", "once=60"],
         "export-outruns-ledger": ["looks=20", "load=400", "intensity=5", "power-loss=0"],
         "lists-miss-movers": ["looks=600", "latency=20000", "leave=1000", "intensity=160"],
-        "told-while-resting": ["isolate=1000", "intensity=160", "looks=5000", "load=10", "long=200", "delayed=200"],
+        "told-while-resting": [
+            "isolate=1000", "intensity=160", "looks=1000", "load=80", "long=100", "delayed=100", "apart=1", "nodes=3",
+        ],
         "once-started-again": ["once=200", "long=100", "crash=1000", "intensity=160", "load=80"],
         "retries-not-counted": ["failing=100"],
         "interruption-counted-as-failure": [

@@ -235,8 +235,7 @@ final class AnswerChecker: @unchecked Sendable {
             }
             // Another view may have relieved it between the commit and the answer, and a disk may have been lost.
             guard has == false, !isLate, !isExcused(task.id), stage.harmed.isEmpty,
-                world.now - stage.viewSince > .seconds(1),
-                stage.machines[node.index].lastLoss.map({ world.now - $0 > .seconds(30) }) ?? true
+                world.now - stage.viewSince > .seconds(1), !stage.hasLostLately(name)
             else { continue }
             // A view that has relieved it may have come since anybody looked.
             if let violation = inspector.inspect() { return violation }
@@ -254,8 +253,7 @@ final class AnswerChecker: @unchecked Sendable {
             let assignment = stage.view?.ledger(ledger), stage.harmed.isEmpty, stage.excused[ledger] == nil
         else { return nil }
         for replica in assignment.replicas {
-            guard let index = stage.index(replica.name), world.nodes[index].isUp,
-                stage.machines[index].lastLoss.map({ world.now - $0 > .seconds(30) }) ?? true
+            guard let index = stage.index(replica.name), world.nodes[index].isUp, !stage.hasLostLately(replica.name)
             else { continue }
             let has = world.nodes[index].look { core in
                 core.served.contains { $0.copy.state[id] != nil } || core.copies.contains { $0.state[id] != nil }

@@ -31,7 +31,7 @@ final class RunChecker: @unchecked Sendable {
         case trouble = "trouble"
         /// A view had removed its node, and nothing was wrong with it.
         case suspicion = "wrong suspicion"
-        /// Packets are lost anyway.
+        /// Packets are lost anyway, or take so long that the lease of a worker ends.
         case noise
         /// Copies were destroyed.
         case destroyed = "copies destroyed"
@@ -251,7 +251,7 @@ final class RunChecker: @unchecked Sendable {
         }
         // A cancelled handler has not completed, whatever it did.
         if run.end == .cancelled { return .cutOff }
-        return plan.options["loss"] > 0 ? .noise : nil
+        return plan.options["loss"] > 0 || run.worker != nil && !stage.isNetworkSteady ? .noise : nil
     }
 
     private func checkTime(_ run: Observations.Run, _ known: Submissions.Known) -> Violation? {

@@ -205,7 +205,9 @@ final class FaultInjector: @unchecked Sendable {
         grow()
         let node = world.nodes[victim]
         guard mayDestroy(victim), stage.isClusterRegistered, stage.isCalm, node.isUp, !node.isPaused,
-            !stage.machines[victim].isAway, world.nodes.count < 8, areAllTypesServed(without: victim)
+            !stage.machines[victim].isAway, world.nodes.count < 8, areAllTypesServed(without: victim),
+            // One that has never been a member comes back as a later start, and the name is its own.
+            node.look({ $0.view != nil }) == true
         else { return spared[fault.kind, default: 0] += 1 }
         stage.troubleBegins([victim])
         let isOff = fault.amount.isMultiple(of: 2)

@@ -330,6 +330,10 @@ package final class SimulationRun: @unchecked Sendable {
             found(inspector.inspect())
             found(schedules.end())
             clients?.endSchedules()
+            // On a slow network a change that was not confirmed may be made much later.
+            every(.seconds(20)) { [self] in
+                if stage.view?.settings.schedules.isEmpty == false { clients?.endSchedules() }
+            }
         }
     }
 

@@ -282,6 +282,13 @@ final class Stage: @unchecked Sendable {
         excuseWhatIsGone()
     }
 
+    /// Whether a machine of that name has lost something of its disk, or its place.
+    func hasLostLately(_ name: NodeName) -> Bool {
+        zip(world.nodes, machines).contains { node, machine in
+            node.name == name && machine.lastLoss.map { world.now - $0 <= .seconds(30) } ?? false
+        }
+    }
+
     func isWhole(_ ledger: LedgerID, at node: Int) { machines[node].harmed.remove(ledger) }
 
     private func excuseWhatIsGone() {
@@ -338,10 +345,15 @@ final class Stage: @unchecked Sendable {
     /// No fault is under way, but for those of nodes that are down for good.
     var isCalm: Bool { machines.allSatisfy { $0.troubles == 0 || $0.isAway } }
 
-    /// All nodes have been up, well, and in one view since then. Their network loses nothing, and costs nobody a permit.
-    func isUndisturbed(since: Instant) -> Bool {
+    /// Without a fault the network loses nothing, and costs nobody a permit or a lease.
+    var isNetworkSteady: Bool {
         let path = world.settings.network.path
-        guard path.loss == 0, path.jitter < .milliseconds(200) else { return false }
+        return path.loss == 0 && path.jitter < .milliseconds(200)
+    }
+
+    /// All nodes have been up, well, and in one view since then.
+    func isUndisturbed(since: Instant) -> Bool {
+        guard isNetworkSteady else { return false }
         return world.nodes.allSatisfy { node in
             let machine = machines[node.index]
             return node.isUp && !node.isPaused && !wasInTrouble(node.index, since: since)
