@@ -20,7 +20,9 @@ struct ResultChecker {
                 let disk = world.nodes[index].disk
                 if world.nodes[index].keeps(result, detached) {
                     whole.append(holder)
-                } else if disk.counters.wipes + disk.counters.flips > 0 || world.settings.sync != .always {
+                } else if disk.counters.wipes + disk.counters.flips > 0 || world.settings.sync != .always
+                    || world.nodes.contains(where: { $0.name == holder.name && $0.index != index })
+                {
                     damaged.append(holder)
                 } else {
                     return Violation(

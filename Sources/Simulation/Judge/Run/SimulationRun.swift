@@ -283,9 +283,11 @@ package final class SimulationRun: @unchecked Sendable {
         // A view may be on its way to the last member just now.
         go(until: { finalChecker.disagreement == nil }, atMost: .seconds(2))
         found(inspector.inspect())
+        // Large results get their copies one after the other, each in some round trips.
+        let healingTime = Self.healingTime * (stage.isNetworkSteady ? 1 : 3)
         while violation == nil, let last = finalChecker.violation() {
             // What heals in time does so in a short run as well, but it has had less of it.
-            guard last.property.healsInTime, let healedAt, world.now - healedAt < Self.healingTime else {
+            guard last.property.healsInTime, let healedAt, world.now - healedAt < healingTime else {
                 return found(last)
             }
             go(until: { false }, atMost: .seconds(5))
