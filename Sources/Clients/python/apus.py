@@ -1789,10 +1789,10 @@ class _Reader:
             first, *lines = (yield from self.until(b"\r\n\r\n")).split(b"\r\n")
             if not (found := self.STATUS.match(first)):
                 raise ConnectionError(f"its answer is no HTTP: {first[:80]!r}")
-            status = int(found[2])
+            status, is_old = int(found[2]), found[1] == b"0"
         told = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
         connection = told.get(b"connection", b"").lower()
-        is_last = b"close" in connection or found[1] == b"0" and b"keep-alive" not in connection
+        is_last = b"close" in connection or is_old and b"keep-alive" not in connection
         if self.method == "HEAD" or status in (204, 304):
             body = b""
         elif b"chunked" in told.get(b"transfer-encoding", b"").lower():
