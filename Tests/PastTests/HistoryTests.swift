@@ -105,11 +105,6 @@ import Testing
         #expect(sums.rows.map(\.waiting) == [20, nil] && Array(sums.totals.keys) == ["a"])
     }
 
-    @Test func aRunOfRowsBeginsAfterTheLastThatSaysNo() {
-        var sums = PastSums()
-        sums.add([2, 1, 0, 2, 0, 2, 0].enumerated().map { row(minute: $0, completed: $1) }, for: query(.minute))
-    }
-
     @Test(arguments: [0, 1]) func whatIsBeyondABoundIsCountedTogether(excess: Int) throws {
         var row = PastRow(at: Samples.start)
         var sums = PastSums()

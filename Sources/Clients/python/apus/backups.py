@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import collections.abc
-import contextlib
 import json
 import os
 import tempfile
@@ -77,14 +76,22 @@ def backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only
         raise
     finally:
         cluster.drop()
-    # Without this a loss of power may take the name. Windows cannot open a folder, and some file systems cannot sync one.
-    with contextlib.suppress(OSError):
+    _sync_folder(path)
+    return last
+
+
+def _sync_folder(path: str | os.PathLike[str]) -> None:
+    """The new name of a file outlasts a loss of power only after this. Windows cannot open a folder."""
+    if os.name == "nt":
+        return
+    try:
         folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
         try:
             os.fsync(folder)
         finally:
             os.close(folder)
-    return last
+    except OSError as error:
+        apus.log.warning("%s is written, but a loss of power may still take it: %s", path, error)
 
 
 def _require_whole(file: typing.BinaryIO) -> None:
