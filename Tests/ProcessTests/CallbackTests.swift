@@ -18,7 +18,7 @@ extension ProcessTests {
             defer { try? FileManager.default.removeItem(atPath: folder) }
             let file = folder + "/secrets"
             try Data((Self.secret + "\n").utf8).write(to: URL(filePath: file))
-            let port = try #require(Ports.firstFree(from: UInt16.random(in: 12_000..<32_000), except: []))
+            let port = try LocalCluster.choosePorts(1)[0]
             try await LocalCluster.run(LocalCluster.Options(ofAll: ["--callback-secrets", file])) { cluster in
                 try await body(cluster, port)
             }

@@ -35,10 +35,21 @@ def until(condition, what, seconds=30):
     return answer
 
 
+HELD_PORTS = []
+
+
 def free_port():
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        return taken.getsockname()[1]
+    """Stays bound without listening, so that the system gives it to nobody else. A server that reuses addresses can listen there."""
+    held = socket.socket()
+    held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    held.bind(("127.0.0.1", 0))
+    HELD_PORTS.append(held)
+    return held.getsockname()[1]
+
+
+def pytest_unconfigure():
+    for held in HELD_PORTS:
+        held.close()
 
 
 class Node:
@@ -53,7 +64,7 @@ class Node:
                 self.process = subprocess.Popen(
                     [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", folder / "data",
                      "--slots", "4"], stdout=log, stderr=log)
-            # A port may have been taken meanwhile: then the node has ended.
+            # The port for gossip is not held, and may be taken: then the node has ended.
             until(lambda: self.process.poll() is not None or self.is_ready(), "the node is ready")
             if self.process.poll() is None:
                 return

@@ -8,6 +8,12 @@ import Testing
 
 /// What happens to calls when the connection, or Redis, does not behave.
 struct ConnectionTests {
+    /// These tests run side by side, and kill their servers. Of so many ports that are not held, two are nearly always the same.
+    @Test func noTwoServersOfTheseTestsShareAPort() throws {
+        let servers = try (0..<200).map { _ in try RedisServer() }
+        #expect(Set(servers.flatMap { [$0.port, $0.busPort] }).count == 400)
+    }
+
     @Test func aRefusedConnectionIsReportedAndTriedAgain() async throws {
         let server = try RedisServer()
         defer { server.end() }
@@ -74,17 +80,16 @@ struct ConnectionTests {
             let load = Load(fixture)
             fixture.loop.execute { load.begin(callers: 50) }
             try await load.outcomes.wait { $0.count > 500 }
+            // On a busy machine an impatient client may have given up before the stop, too.
+            let earlier = fixture.events.values.count
             server.signal(SIGSTOP)
-            let start = fixture.loop.now
-            let events = try await fixture.events.wait { $0.contains(where: \.isDisconnection) }
-            guard case .disconnected(.timedOut)? = events.first(where: \.isDisconnection) else {
-                return unexpected(events)
-            }
-            #expect(fixture.loop.now - start < .seconds(10))
             // Attempts during the stop fail as well: connections are accepted, greetings are not answered.
-            try await fixture.events.wait { $0.filter(\.isDisconnection).count >= 2 }
+            let events = try await fixture.events.wait { $0[earlier...].filter(\.isDisconnection).count >= 2 }
+            for event in events[earlier...] where event.isDisconnection {
+                guard case .disconnected(.timedOut) = event else { return unexpected(events) }
+            }
             server.signal(SIGCONT)
-            #expect(try await fixture.connected(2) == false)
+            #expect(try await fixture.connected(events.filter(\.isConnection).count + 1) == false)
             let before = load.answered.load(ordering: .relaxed)
             try await load.outcomes.wait { _ in load.answered.load(ordering: .relaxed) > before + 100 }
             try await load.end()

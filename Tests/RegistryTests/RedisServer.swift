@@ -6,9 +6,10 @@ import Glibc
 /// A redis-server of a test's own, on a free port of the loopback interface and in a directory of its own. It ends with
 /// the test, by its own pid.
 final class RedisServer {
-    let port: UInt16
+    var port: UInt16 { ports.clients.number }
     /// For the other shards, if it is one of several.
-    let busPort: UInt16
+    var busPort: UInt16 { ports.bus.number }
+    private let ports: (clients: HeldPort, bus: HeldPort)
     private let directory: String
     private let arguments: [String]
     private var process: Process?
@@ -18,8 +19,7 @@ final class RedisServer {
     }
 
     init(arguments: [String] = []) throws {
-        port = try Self.freePort()
-        busPort = try Self.freePort()
+        ports = (try HeldPort(), try HeldPort())
         directory = FileManager.default.temporaryDirectory.appendingPathComponent("apus-\(UUID().uuidString)").path
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
         self.arguments = arguments
@@ -87,20 +87,6 @@ final class RedisServer {
                 connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size))
             }
         } == 0
-    }
-
-    private static func freePort() throws -> UInt16 {
-        let descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
-        defer { close(descriptor) }
-        var address = loopback(0)
-        var length = socklen_t(MemoryLayout<sockaddr_in>.size)
-        let isBound = withUnsafeMutablePointer(to: &address) { pointer in
-            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-                bind(descriptor, $0, length) == 0 && getsockname(descriptor, $0, &length) == 0
-            }
-        }
-        guard isBound else { throw Failure(description: "no port is free") }
-        return UInt16(bigEndian: address.sin_port)
     }
 
     static func loopback(_ port: UInt16) -> sockaddr_in {

@@ -1,6 +1,7 @@
 import ApusAPIModel
 import ApusPrimitives
 import Foundation
+import Synchronization
 import Testing
 
 @testable import ApusCommand
@@ -159,16 +160,20 @@ struct LocalCluster: Sendable {
     /// Below the range from which the system takes ports for outgoing connections, and at random, so that two runs
     /// side by side do not meet.
     static func choosePorts(_ count: Int) throws -> [UInt16] {
-        var ports: [UInt16] = []
-        while ports.count < count {
-            let wished = UInt16.random(in: 12_000..<32_000)
-            guard let port = Ports.firstFree(from: wished, udp: true, except: Set(ports)) else {
-                throw HarnessError("no free port from \(wished) up")
+        try chosenPorts.withLock { chosen in
+            try (0..<count).map { _ in
+                let wished = UInt16.random(in: 12_000..<32_000)
+                guard let port = Ports.firstFree(from: wished, udp: true, except: chosen) else {
+                    throw HarnessError("no free port from \(wished) up")
+                }
+                chosen.insert(port)
+                return port
             }
-            ports.append(port)
         }
-        return ports
     }
+
+    /// No port is chosen twice in a run: that of a node which is killed, or has not started yet, only looks free.
+    private static let chosenPorts = Mutex<Set<UInt16>>([])
 
     // MARK: Waiting
 

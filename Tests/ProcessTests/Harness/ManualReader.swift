@@ -27,10 +27,7 @@ struct ManualReader {
         self.supervisor = supervisor
         folder = supervisor.folder + "/project"
         environment = Binary.environment.merging(["APUS_HOME": folder + "/.cluster"]) { $1 }
-        guard let port = Ports.firstFree(from: .random(in: 12_000..<32_000), udp: false, except: []) else {
-            throw HarnessError("there is no free port")
-        }
-        ownPort = port
+        ownPort = try LocalCluster.choosePorts(1)[0]
         let files = FileManager.default
         try files.createDirectory(atPath: folder, withIntermediateDirectories: true)
         try files.createSymbolicLink(

@@ -9,7 +9,7 @@ extension ProcessTests {
     @Suite struct Reading {
         /// The second address of a node shows all, and takes nothing.
         @Test func whoOnlyLooksSeesEverythingAndChangesNothing() async throws {
-            let port = try #require(Ports.firstFree(from: .random(in: 12_000..<32_000), udp: false, except: []))
+            let port = try LocalCluster.choosePorts(1)[0]
             let options = LocalCluster.Options(
                 nodes: 1, hasRedis: false, ofTheFirst: ["--read-only", "127.0.0.1:\(port)"])
             try await LocalCluster.run(options) { cluster in

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pathlib
 import shutil
@@ -9,6 +10,7 @@ import socket
 import subprocess
 import time
 import types
+import typing
 
 import apus
 from apus import declare
@@ -34,10 +36,16 @@ def program() -> str:
     raise FileNotFoundError("there is no program `apus` on the PATH: install it, or name it in the environment variable APUS_PROGRAM")
 
 
-def _free_port() -> int:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        return int(taken.getsockname()[1])
+@contextlib.contextmanager
+def _held_address() -> typing.Iterator[str]:
+    """Bound without listening: the node can listen there, and the system gives the port to nobody else.
+
+    Else two tests that run side by side may find the same port, and one takes the other's node for its own.
+    """
+    with socket.socket() as held:
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        held.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{held.getsockname()[1]}"
 
 
 class Node:
@@ -48,14 +56,14 @@ class Node:
         # Settings of another node are none of this one's.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("APUS_")}
         for _ in range(_TRIES):
-            self.url = f"http://127.0.0.1:{_free_port()}"
-            with self._log.open("ab") as log:
+            with _held_address() as http, _held_address() as peer, self._log.open("ab") as log:
+                self.url = f"http://{http}"
                 self._process = subprocess.Popen(
-                    [program(), "node", "--http", self.url.removeprefix("http://"), "--peer", f"127.0.0.1:{_free_port()}", "--data",
-                     str(folder / "data"), "--work", str(folder / "work"), "--copies", "1", "--sync", "never"],
+                    [program(), "node", "--http", http, "--peer", peer, "--data", str(folder / "data"), "--work", str(folder / "work"),
+                     "--copies", "1", "--sync", "never"],
                     stdout=log, stderr=log, env=environment)
-            if self._becomes_ready():
-                break
+                if self._becomes_ready():
+                    break
         else:
             raise RuntimeError(f"the node does not become ready:\n{self._log.read_text()}")
         self.client = apus.Client(self.url)
@@ -63,7 +71,7 @@ class Node:
         self._has_worker = bool(apus._default.handlers)
 
     def _becomes_ready(self) -> bool:
-        """False: it has ended, since somebody has taken its port meanwhile."""
+        """False: it has ended, as it does if somebody has its port for gossip, which is one of UDP."""
         client = apus.Client(self.url, timeout=1)
         end = time.monotonic() + _PATIENCE
         while self._process.poll() is None and time.monotonic() < end:
