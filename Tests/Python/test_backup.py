@@ -265,6 +265,43 @@ def test_a_file_of_version_1_is_restored(lone):
     assert [client.result(line["id"]) for line in lines_of(file, "task")] == ["alone", "first", "second"]
 
 
+def test_the_largest_workflow_is_restored(lone, tmp_path):
+    """Its opening has all follow-ups, and is the largest entry of a backup: what a node writes, a node has to read."""
+
+    def submit(size):
+        follow_ups = {name: {"task_type": "noop", "payload": "x" * (2**20 - 2)} for name in ("on_success", "on_failure", "always")}
+        step = {"ref": "a", "task_type": "noop", "delay": 3600, "payload": "x" * size}
+        return client.call("POST", "/api/workflows", {"tasks": [step], **follow_ups})["id"]
+
+    client, file = apus.Client(lone.url), tmp_path / "apus.ndjson"
+    with pytest.raises(apus.Refused, match=r"at most 4194304 bytes, take about (\d+)") as refusal:
+        submit(2**20 - 2)
+    id = submit(2**20 - 2 - (int(re.search(r"take about (\d+)", f"{refusal.value}")[1]) - 2**22))
+    client.backup(file)
+    other = Node(tmp_path)
+    try:
+        report = apus.Client(other.url).restore(file)
+        assert (report["workflows"], report["tasks"]) == (1, 1)
+        assert other.ask("GET", f"/api/workflows/{id}")["status"] == "running"
+    finally:
+        other.end()
+
+
+def test_a_backup_syncs_its_file_and_then_its_name(lone, tmp_path, monkeypatch, caplog):
+    file, synced, sync = tmp_path / "apus.ndjson", [], os.fsync
+
+    def watched(number):
+        synced.append((is_folder := stat.S_ISDIR(os.fstat(number).st_mode), file.exists()))
+        if is_folder:
+            raise OSError("this file system syncs no folders")
+        sync(number)
+
+    monkeypatch.setattr(os, "fsync", watched)
+    apus.Client(lone.url).backup(file)
+    assert synced == [(False, False), (True, True)]
+    assert "a loss of power may still take it" in caplog.text
+
+
 def test_a_file_has_no_tokens_and_only_its_owner_reads_it(lone, tmp_path):
     lone.ask("POST", "/api/tokens/mailer", {"scopes": ["submit"]})
     assert verb(lone, "backup", tmp_path / "verb", "--only-settings").returncode == 0

@@ -263,6 +263,48 @@ def test_a_relay_goes_on_when_its_connection_is_cut(shop):
     assert shop.payloads() == [0, 1]
 
 
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_a_child_of_a_fork_has_a_relay_of_its_own_and_leaves_that_of_its_parent_alone(shop, run, driver):
+    program = run(f"""
+        import gc, os, sys, time
+        import apus, {driver} as driver
+
+        url, address, queue = sys.argv[1:]
+        connections = []
+
+        def connect():
+            connections.append(os.getpid())
+            return driver.connect(address)
+
+        def add(number):
+            connection = driver.connect(address)
+            cursor = connection.cursor()
+            apus.Client(url).submit_in(cursor, "outbox.invoice", number, queue=queue, delay=3600)
+            connection.commit()
+            cursor.execute("SELECT id FROM apus_outbox")
+            while cursor.fetchall():
+                time.sleep(0.01)
+                cursor.execute("SELECT id FROM apus_outbox")
+            connection.close()
+
+        relay = apus.Relay(connect, url, interval=0.01)
+        with relay.running():
+            add(0)
+            for number in range(1, 6):
+                if not (child := os.fork()):
+                    with relay.running():
+                        add(number)
+                    relay.drain()
+                    gc.collect()
+                    os._exit(0)
+                assert os.waitpid(child, 0)[1] == 0
+            add(6)
+        assert connections == [os.getpid()], "the connection of the parent has lasted"
+        """, shop.address, shop.queue, url=shop.node.url, beside=True)
+    assert program.code() == 0, program.output
+    assert shop.payloads() == list(range(7))
+
+
 def test_a_relay_that_stands_still_loses_its_turn(shop, monkeypatch):
     with shop.transaction() as cursor:
         shop.add(cursor, 1)

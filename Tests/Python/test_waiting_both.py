@@ -8,6 +8,7 @@ import dataclasses
 import datetime
 import decimal
 import os
+import time
 import uuid
 
 import pytest
@@ -210,6 +211,19 @@ def test_steps_signals_and_approvals_are_arguments(cluster):
     cluster.client.complete(handle["boss"], "12.50")
     assert handle.wait() == "completed" and handle[ship].result() == ["12.50", [2, 1], "Bern"] and calls == [0]
     assert order.submit() == handle and calls == [0]
+
+
+def test_the_wait_for_a_workflow_that_may_pause_goes_by_the_clock(cluster, monkeypatch):
+    """A node that stops answers before the time that was asked for."""
+    order = apus.Workflow(on_task_failure="pause")
+    order.approval("boss")
+    handle, task = order.submit(), apus.Client.task
+    monkeypatch.setattr(apus.Client, "task", lambda client, id, wait: task(client, id))
+    began = time.monotonic()
+    with pytest.raises(TimeoutError, match="still running after 0.7 s"):
+        handle.wait(0.7)
+    assert time.monotonic() - began >= 0.7
+    handle.cancel()
 
 
 def test_3000_steps_and_their_sum(cluster):
