@@ -169,10 +169,13 @@ extension NodeService {
         // Without a view a node does not know who owns tasks.
         guard let view = node.view else { return [node.name] }
         let covered = answers.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }
-        return view.ledgers.filter { ledger in
+        let owners = view.ledgers.filter { ledger in
             // A node of an earlier version does not tell.
             !covered.contains(ledger.id) && answers[ledger.primary.name].map { $0.covered != nil } ?? true
         }.map(\.primary.name)
+        guard owners.isEmpty else { return owners }
+        // Only who is up to date may say that nothing is missing: a node that it has not heard of may have its ledgers by now.
+        return await actors.queue.mayVouch ? [] : [node.name]
     }
 
     private typealias Word = (record: TaskRecord, owner: NodeName, waiting: WaitReason?)

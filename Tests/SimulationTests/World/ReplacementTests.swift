@@ -46,6 +46,23 @@ import Testing
         #expect(other.identity == identity && colony.isWhole, "\(other.life)")
     }
 
+    /// By its old view it is itself who has the name, and so everybody answers.
+    @Test func who_was_replaced_while_it_stood_still_takes_no_list_for_whole() throws {
+        #expect(colony.untilWhole())
+        nodes[1].pause()
+        let other = try replace(nodes[1])
+        colony.submit(5, to: other.index, HandlerScript(milliseconds: 600_000))
+        #expect(colony.until(.seconds(10)) { colony.accepted.count == 5 })
+        nodes[1].resume()
+        nodes[1].call {
+            await $0.tasks(TaskQuery())
+        } _: { page in
+            // Nil: it has ended before it could answer.
+            #expect(page?.missing != [], "it lists \(page?.tasks.count ?? 0) of 5 tasks")
+        }
+        #expect(endsAsReplaced(nodes[1]))
+    }
+
     @Test func who_was_replaced_while_it_was_off_ends_and_the_other_one_stays() throws {
         #expect(colony.untilWhole())
         nodes[1].crash(.kill)
