@@ -68,12 +68,12 @@ extension Client {
         return try JSONDecoder().decode(Answered.self, from: answer).recorded
     }
 
-    /// A name as a part of a URL.
+    /// An id or a name as one part of a path. It may come from a stranger, as from the URL of a page.
     static func segment(_ name: String) throws -> String {
         let plain = CharacterSet(charactersIn: "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
-        // These would ask for something else.
-        guard !["", ".", ".."].contains(name), let text = name.addingPercentEncoding(withAllowedCharacters: plain)
-        else {
+        // A proxy may undo the escapes, and then follows the dots to another route.
+        let hasDots = name.utf8.split(separator: UInt8(ascii: "/")).contains { "..".utf8.starts(with: $0) }
+        guard !name.isEmpty, !hasDots, let text = name.addingPercentEncoding(withAllowedCharacters: plain) else {
             throw Refused(status: 0, detail: "\"\(name)\" can be no name and no id")
         }
         return text

@@ -116,13 +116,7 @@ extension Client {
             problem = try container.decodeIfPresent(String.self, forKey: .problem)
         }
 
-        fileprivate static func path(_ name: String) throws -> String {
-            // Nodes say what a name may be; this one would ask for something else.
-            guard let name = name.addingPercentEncoding(withAllowedCharacters: .alphanumerics.union(["-", ".", "_"])),
-                ![".", "..", ""].contains(name)
-            else { throw Refused(status: 0, detail: "\"\(name)\" is no name of a schedule") }
-            return "/api/schedules/\(name)"
-        }
+        fileprivate static func path(_ name: String) throws -> String { "/api/schedules/\(try Client.segment(name))" }
     }
 }
 

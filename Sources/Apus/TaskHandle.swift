@@ -5,6 +5,8 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
     public let id: String
     let cluster: any Cluster
 
+    private var path: String { get throws { "/api/tasks/\(try Client.segment(id))" } }
+
     /// Waits for its end.
     ///
     /// - Throws: `TaskFailed` if it ends without a result, or that is lost; `StillOpen` if it does not end in time; `Unavailable` if the
@@ -13,7 +15,7 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
         let deadline = ContinuousClock.now + timeout
         while true {
             let wait = min(max(deadline - ContinuousClock.now, .zero), .seconds(20))
-            let answer = try await cluster.ask("GET", "/api/tasks/\(id)?wait=\(wait.seconds)", wait: wait)
+            let answer = try await cluster.ask("GET", "\(path)?wait=\(wait.seconds)", wait: wait)
             let state = try JSONDecoder().decode(TaskState.self, from: answer)
             switch state.status {
             case "completed":
@@ -31,7 +33,7 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
     }
 
     /// Has it end without a result. If it runs, its handler is told to stop.
-    public func cancel() async throws { _ = try await cluster.ask("DELETE", "/api/tasks/\(id)") }
+    public func cancel() async throws { _ = try await cluster.ask("DELETE", path) }
 
     /// Begins a new run of a task that has failed, was cancelled, or has expired. A step takes its workflow along.
     ///
@@ -39,7 +41,7 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
     public func retry(with parameters: Parameters? = nil) async throws {
         let encoder = JSON.encoder(hasTextDates: Parameters.hasTextDates)
         _ = try await cluster.ask(
-            "POST", "/api/tasks/\(id)/retry", try parameters.map { try encoder.encode(["payload": $0]) })
+            "POST", "\(path)/retry", try parameters.map { try encoder.encode(["payload": $0]) })
     }
 }
 

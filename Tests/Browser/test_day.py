@@ -123,6 +123,12 @@ def test_each_reason_has_one_word_in_all_views(shop, page):
     assert page.errors() == []
 
 
+def test_a_link_leads_to_no_other_route(shop, page):
+    page.open(shop.url, "#tasks/..%2Fcluster")
+    page.says("main", "No name")
+    assert page.errors() == []
+
+
 def test_pages_turn_by_keys_and_stand_in_the_address(shop, page):
     page.open(shop.url, f"#tasks?queue={LONG}")
     page.says(".foot", "50 of 60 tasks")

@@ -108,6 +108,16 @@ def test_nobody_gets_an_old_answer(surroundings, name):
     until(lambda: proxy.ask(path)[1]["status"] == "completed", f"the end is seen by {name}")
 
 
+@pytest.mark.parametrize("name", NAMES)
+def test_a_file_comes_back_as_it_went(surroundings, name):
+    proxy, content = surroundings.proxies[name], bytes(range(256)) * 2000
+    status, _, answer = proxy.curl("/api/files?name=a%20b.bin", "--header", "Content-Type: application/x-tar", body=content)
+    assert status < 300, answer
+    status, head, answer = proxy.curl(f"/api/files/{json.loads(answer)['id']}")
+    assert (status, answer) == (200, content)
+    assert "content-type: application/x-tar" in head and "a%20b.bin" in head and "content-security-policy: sandbox" in head
+
+
 def test_a_location_leads_below_the_path(surroundings):
     _, head, _ = surroundings.proxies["tls"].curl("/api/tasks", body=b'{"task_type": "noop"}')
     assert "\r\nlocation: /apus/api/tasks/" in head.replace(f"https://{proxies.HOST}:{surroundings.proxies['tls'].port}", "")
@@ -126,6 +136,13 @@ def double(number):
 with worker.running():
     client = apus.Client(sys.argv[1])
     print(client.result(client.submit("double", 21)))
+
+assert client.download(client.upload(b"a file")) == b"a file"
+for id in ("../export", "x/../../cluster"):
+    try:
+        print(client.download(id))
+    except apus.Refused as error:
+        assert error.status == 404
 """
     done = subprocess.run(
         [sys.executable, "-B", "-c", program, f"https://{proxies.LOGIN}@127.0.0.1:{tls.port}/apus/"], capture_output=True, text=True,

@@ -91,6 +91,12 @@ extension ProcessTests {
                 let file = try await client.upload(content, name: "a+b é.bin", ttl: .seconds(600))
                 #expect(try await client.download(file) == content)
                 await #expect(throws: Refused.self) { try await client.download("nothing") }
+                // No node is asked: behind a proxy this may be another route.
+                let dots = await #expect(throws: Refused.self) { try await client.download("../export") }
+                let other = await #expect(throws: Refused.self) {
+                    try await client.task(Count.self, id: "../queues/mail").cancel()
+                }
+                #expect(dots?.status == 0 && other?.status == 0)
                 guard place != .memory else { return }
                 try await mending(client)
                 if place == .node { try await parts(client) }

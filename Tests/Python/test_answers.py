@@ -38,7 +38,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(text)
 
-    do_GET = do_POST = answer
+    do_GET = do_POST = do_DELETE = answer
 
     def log_message(self, *_):
         pass
@@ -97,6 +97,25 @@ def test_the_path_and_the_login_of_a_proxy_go_with_each_request(run):
     assert [path for path, _ in stranger.requests] == ["/api/queues", "/api/queues", "/apus/api/queues", "/a/b/api/queues"]
     assert stranger.logins == [None, None, None, "Basic bWU6cEBzcw=="]
     assert "is no address of a node" in program.output
+
+
+def test_an_id_from_a_stranger_leads_to_no_other_route(run):
+    with Stranger((200, b'{"status": "completed", "recorded": true}')) as stranger:
+        program = run("""
+            import sys
+            import apus
+
+            client = apus.Client(sys.argv[1])
+            for ask in (client.task, client.cancel, client.complete, client.fail, client.signal, client.download):
+                for id in ("", ".", "..", "../queues/mail", "1/../../export"):
+                    try:
+                        sys.exit(f"{id!r}: {ask(id)}")
+                    except apus.Refused as error:
+                        assert error.status == 404 and repr(id) in f"{error}"
+                ask("1/why?x#%2e")
+            """, url=stranger.url)
+        assert program.code() == 0, program.output
+    assert [path.split("/")[3].removesuffix("?wait=0") for path, _ in stranger.requests] == ["1%2Fwhy%3Fx%23%252e"] * 6
 
 
 def test_a_worker_goes_on_after_each_answer(run):

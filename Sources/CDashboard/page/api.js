@@ -59,7 +59,12 @@ async function ask(base, method, path, query, body, signals, token) {
   throw new Problem(answer.title ? answer : {title: `Error ${response.status}`, detail: String(answer).slice(0, 200)});
 }
 
-const address = path => Array.isArray(path) ? `/api/${path.map(encodeURIComponent).join("/")}` : path;
+function address(path) {
+  if (!Array.isArray(path)) return path;
+  // A proxy may unescape the dots of a link.
+  if (path.join("/").split("/").includes("..")) throw new Problem({title: "No name", detail: path[1]});
+  return `/api/${path.map(encodeURIComponent).join("/")}`;
+}
 
 export async function get(path, query, token) {
   const tried = new Set();

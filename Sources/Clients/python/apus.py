@@ -1967,6 +1967,15 @@ def _quoted(text: str) -> str:
     return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in _text(text).encode()) + '"'
 
 
+def _segment(name: typing.Any) -> str:
+    """An id or a name as one part of a path. It may come from a stranger, as from the URL of a page."""
+    text = f"{_option(name)}"
+    # A proxy may undo the escapes, and then follows the dots to another route.
+    if not text or {".", ".."} & set(text.split("/")):
+        raise Refused(404, {"status": 404, "detail": f"{text!r} can be no name and no id"})
+    return urllib.parse.quote(text, safe="")
+
+
 def _head(address: _Address, method: str, path: str, headers: dict[str, str]) -> bytes:
     """A request up to the length of its body."""
     target = urllib.parse.quote(address.path + path, safe=string.punctuation)
@@ -2106,7 +2115,7 @@ class _Steps:
     async def task(self, id: str, wait: float = 0) -> dict[str, typing.Any]:
         """All that is known of a task; with `wait`, once it has ended or so many seconds are over."""
         wait = min(wait, 60)
-        answer = await self._ask("GET", f"/api/tasks/{id}?wait={wait:g}", wait=wait, wants={"status": str})
+        answer = await self._ask("GET", f"/api/tasks/{_segment(id)}?wait={wait:g}", wait=wait, wants={"status": str})
         return typing.cast(dict[str, typing.Any], answer)
 
     async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
@@ -2123,7 +2132,7 @@ class _Steps:
     async def _reason(self, id: str) -> str:
         """Why a task has not ended, if a node answers at once."""
         with contextlib.suppress(Refused, Unavailable):
-            answer = self._nodes.ask("GET", f"/api/tasks/{id}/why", timeout=0, wants={"detail": str})
+            answer = self._nodes.ask("GET", f"/api/tasks/{_segment(id)}/why", timeout=0, wants={"detail": str})
             return f": {(await answer if inspect.isawaitable(answer) else answer)['detail']}"
         return ""
 
@@ -2153,19 +2162,19 @@ class _Steps:
 
     async def cancel(self, id: str) -> None:
         """Has a task end without a result. One that runs is told to stop."""
-        await self._ask("DELETE", f"/api/tasks/{id}")
+        await self._ask("DELETE", f"/api/tasks/{_segment(id)}")
 
     async def complete(self, id: _Id, result: typing.Any = None) -> bool:
         """Ends a task of the type `apus.wait` with a result. False: it had ended before, perhaps by this call, if an answer was lost."""
-        return bool((await self.call("POST", f"/api/tasks/{_option(id)}/complete", {"result": result}))["recorded"])
+        return bool((await self.call("POST", f"/api/tasks/{_segment(id)}/complete", {"result": result}))["recorded"])
 
     async def fail(self, id: _Id, message: str = "", *, type: str = "rejected") -> bool:
         """The same with a failure."""
-        return bool((await self.call("POST", f"/api/tasks/{_option(id)}/fail", {"type": type, "message": message}))["recorded"])
+        return bool((await self.call("POST", f"/api/tasks/{_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
 
     async def signal(self, name: str, value: typing.Any = True) -> bool:
         """Gives a signal its value, for tasks that wait for it now or within a week. False: it had one before, which stays."""
-        return bool((await self.call("POST", f"/api/signals/{urllib.parse.quote(name, safe='')}", value))["recorded"])
+        return bool((await self.call("POST", f"/api/signals/{_segment(name)}", value))["recorded"])
 
     async def upload(
         self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: _Duration | None = None,
@@ -2184,7 +2193,7 @@ class _Steps:
 
     async def download(self, id: str) -> bytes:
         """What `upload` has stored."""
-        return bytes(await self._ask("GET", f"/api/files/{id}", wait=_FILE_PATIENCE, wants=_CONTENT))
+        return bytes(await self._ask("GET", f"/api/files/{_segment(id)}", wait=_FILE_PATIENCE, wants=_CONTENT))
 
     async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
         """See `Workflow.submit`."""

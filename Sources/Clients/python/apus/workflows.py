@@ -353,6 +353,7 @@ class WorkflowHandle(apus.TaskHandle[None]):
 
 async def retry(client: apus._Steps, id: str, payloads: JSON) -> None:
     task = await client.task(id)
+    id = task["id"]
 
     def written(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
         if isinstance(payload, apus.Call):
