@@ -239,6 +239,9 @@ extension NodeCore {
         }
     }
 
+    /// See `TaskOwner.derivedFault`.
+    package var derivedFault: String? { context.colleagues.queue.onLoop { $0.owner.derivedFault() } }
+
     /// Why a task that this node owns does not run.
     package func waitCause(of id: TaskID) -> WaitCause? {
         context.colleagues.queue.onLoop { queue in

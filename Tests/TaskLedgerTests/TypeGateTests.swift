@@ -50,6 +50,18 @@ import Testing
         #expect(bench.owner.derivedFault() == nil)
     }
 
+    @Test func whatRunsInALedgerThatIsTakenOverCounts() throws {
+        let bench = Self.bench(TypeRules(concurrency: 2))
+        let ids = try Self.submit(bench, "t", "t", "t")
+        bench.owner.slotsFree(8)
+        #expect(bench.turn().starts.count == 2)
+        bench.install(view: 2, term: 2)
+        bench.passAll()
+        bench.owner.slotsFree(6)
+        #expect(bench.turn().starts.isEmpty && bench.status(ids[2]) == .pending)
+        #expect(bench.owner.derivedFault() == nil)
+    }
+
     @Test func afterFailuresInARowNothingStartsForAWhileAndThenOne() throws {
         let bench = Self.bench(Self.breaker)
         let ids = try bench.submit(

@@ -85,6 +85,15 @@ final class Inspector: @unchecked Sendable {
         return nil
     }
 
+    /// Has each owner count anew what it derives from its tasks. That takes longer than `inspect`, so it is done less often.
+    func recount() -> Violation? {
+        for node in world.nodes {
+            guard let fault = StepMeter.uncounted({ node.look(\.derivedFault) ?? nil }) else { continue }
+            return Violation(.falseBooks, "at node \(node.index) \(fault)", at: world.now)
+        }
+        return nil
+    }
+
     // MARK: Ledgers
 
     private func inspectServed(_ core: NodeCore, at node: Int) -> Violation? {

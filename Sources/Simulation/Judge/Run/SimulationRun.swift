@@ -212,6 +212,7 @@ package final class SimulationRun: @unchecked Sendable {
             found(runs.found)
             found(checkSteps())
         }
+        every(.seconds(2)) { [self] in found(inspector.recount()) }
         guard plan.options["early"] == 0 else { return }
         watchHealth()
         let isFormed = go(until: { isWhole }, atMost: Self.formingTime)

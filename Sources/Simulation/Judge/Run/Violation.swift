@@ -67,6 +67,7 @@ package enum Property: String, CaseIterable, Sendable {
     case stoppedItself = "stopped-itself"
     case refusedToStart = "refused-to-start"
     case unbounded
+    case falseBooks = "false-books"
     case longStep = "long-step"
     case livesAgain = "lives-again"
     case falseStranger = "false-stranger"
@@ -155,6 +156,7 @@ package enum Property: String, CaseIterable, Sendable {
         case .falseStranger: "a node of this cluster is taken for one of another"
         case .forgeryHeard: "a node with a cluster key hears somebody who has none"
         case .longStep: "a node goes through many tasks at once: with a million it would be taken for dead"
+        case .falseBooks: "the queues, alarms or sums of an owner are not what its tasks say"
         case .unbounded: "something has grown beyond its limit"
         case .notFormed: "the cluster does not form"
         case .disagreement: "long after all is healed the nodes are not in one complete view"

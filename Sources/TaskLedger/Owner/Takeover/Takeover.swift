@@ -135,6 +135,11 @@ extension TaskOwner {
         ledgers[index].inheritedUpTo = newest
         ledgers[index].inheritance = newest.map { Inheritance(upTo: $0, at: now, formerRests: formerRests) }
         ledgers[index].primary.whenCommitted(.inherited)
+        // At once: else a task that is reached early would start beside too many that are not reached yet.
+        for id in gates.isEmpty ? [] : ledgers[index].primary.state.leased {
+            guard let record = ledgers[index].primary.state[id] else { continue }
+            gates.noteRunning(record, in: ledgers[index].primary.id, ready: &ready)
+        }
         return ledgers[index].primary.state.openCount
     }
 
