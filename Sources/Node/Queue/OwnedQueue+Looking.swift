@@ -62,8 +62,8 @@ extension OwnedQueue {
     /// Calls `step` until it says that it is over. Searches take turns: what else the node does waits for one step, however many
     /// clients look for something.
     func inSteps(_ step: @escaping () -> Bool) {
-        // Most find what they want at once.
-        if step() { return }
+        // Most find what they want at once. But many that come in one read must not take a step each.
+        if searches.isEmpty, step() { return }
         searches.append(step)
         if searches.count == 1 { lookOnLater() }
     }

@@ -36,7 +36,7 @@ actor OwnedQueue {
 
     /// See `acceptMore`.
     var batches: Deque<Batch> = []
-    /// Those that are not over after their first step. See `inSteps`.
+    /// Those that wait for their next step. See `inSteps`.
     var searches: Deque<() -> Bool> = []
     let commits = CommitWaiters()
     let ends: EndWaiters
