@@ -97,7 +97,8 @@ extension ProcessTests {
             let shell = try launchDetached(
                 "/bin/sh", ["-c", "cd \"$1\" && shift && exec \"$@\"", "sh", folder, python] + arguments,
                 environment: Binary.environment, log: log)
-            let code = try await exitCode(of: shell, within: .seconds(150))
+            // Only against a hang: it shares the processors with other tests, and may then take minutes.
+            let code = try await exitCode(of: shell, within: .seconds(900))
             return (code, try String(contentsOfFile: log, encoding: .utf8))
         }
     }
