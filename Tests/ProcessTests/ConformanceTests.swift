@@ -97,8 +97,8 @@ extension ProcessTests {
             let shell = try launchDetached(
                 "/bin/sh", ["-c", "cd \"$1\" && shift && exec \"$@\"", "sh", folder, python] + arguments,
                 environment: Binary.environment, log: log)
-            // Only against a hang: it shares the processors with other tests, and may then take minutes.
-            let code = try await exitCode(of: shell, within: .seconds(900))
+            // Nearly all that the suite allows: it shares the processors with other tests, and then takes minutes.
+            let code = try await exitCode(of: shell, within: .seconds(320))
             return (code, try String(contentsOfFile: log, encoding: .utf8))
         }
     }
