@@ -15,6 +15,7 @@ struct MutantHunt {
     private static let conditions = [
         "outdated-copy-taken": ["queues=4", "settings=20", "load=400", "intensity=90"],
         "lapsed-leads": ["queues=4", "settings=20", "load=400", "expiring=50", "looks=300", "wishes=0", "intensity=0"],
+        "inherited-not-counted": ["queues=4", "settings=60", "long=200", "load=80", "crash=1000", "intensity=160"],
         "unwitnessed-starts": ["copies=1", "poison=1", "intensity=20", "load=400"],
         "lent-uninformed": ["queues=4", "settings=20", "crash=1000", "intensity=160", "load=400"],
         "snapshot-without-tail": ["segment=8192", "load=400", "crash=1000", "intensity=160", "disk=12000", "heft=400"],

@@ -97,7 +97,7 @@ extension ProcessTests {
             let shell = try launchDetached(
                 "/bin/sh", ["-c", "cd \"$1\" && shift && exec \"$@\"", "sh", folder, python] + arguments,
                 environment: Binary.environment, log: log)
-            // Nearly all that the suite allows: it shares the processors with other tests, and then takes minutes.
+            // The fuzzer shares the processors with other tests, so it gets nearly all the time that the suite allows.
             let code = try await exitCode(of: shell, within: .seconds(320))
             return (code, try String(contentsOfFile: log, encoding: .utf8))
         }

@@ -214,7 +214,7 @@ def test_steps_signals_and_approvals_are_arguments(cluster):
 
 
 def test_the_wait_for_a_workflow_that_may_pause_goes_by_the_clock(cluster, monkeypatch):
-    """A node that stops answers before the time that was asked for."""
+    """A node may answer before the wait is over, as it does when it is stopped."""
     order = apus.Workflow(on_task_failure="pause")
     order.approval("boss")
     handle, task = order.submit(), apus.Client.task

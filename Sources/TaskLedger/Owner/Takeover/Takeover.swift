@@ -135,7 +135,7 @@ extension TaskOwner {
         ledgers[index].inheritedUpTo = newest
         ledgers[index].inheritance = newest.map { Inheritance(upTo: $0, at: now, formerRests: formerRests) }
         ledgers[index].primary.whenCommitted(.inherited)
-        // At once: else a task that is reached early would start beside too many that are not reached yet.
+        // Running tasks count against the limits of their types at once: else one that is reached early starts beside too many.
         for id in gates.isEmpty ? [] : ledgers[index].primary.state.leased {
             guard let record = ledgers[index].primary.state[id] else { continue }
             gates.noteRunning(record, in: ledgers[index].primary.id, ready: &ready)
