@@ -2,6 +2,17 @@
 #include <stdint.h>
 #include <zlib.h>
 
+#if LIBCURL_VERSION_NUM < 0x075700
+#error "Apus needs libcurl 7.87 or later (for CURLOPT_QUICK_EXIT)"
+#endif
+
+/* These values are enum cases up to libcurl 8.12 and macros of type long from 8.13. Swift imports the two forms as different
+ * types, so Swift code uses these constants. */
+static const long apus_curl_tls_none = CURLUSESSL_NONE;
+static const long apus_curl_tls_optional = CURLUSESSL_TRY;
+static const long apus_curl_tls_required = CURLUSESSL_ALL;
+static const long apus_curl_http_1_1 = CURL_HTTP_VERSION_1_1;
+
 /* What Swift cannot call: variadic functions. */
 
 static inline CURLcode apus_curl_set_long(CURL *easy, CURLoption option, long value) {

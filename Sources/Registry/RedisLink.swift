@@ -225,11 +225,16 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     }
 }
 
-/// Makes hiredis refuse a list before it makes room for it: its length is the sender's claim.
+/// Makes hiredis reject an array that is too long or too deeply nested before it allocates memory for it.
 private enum ReplyBounds {
     static func install(in reader: UnsafeMutablePointer<redisReader>) {
         guard let functions else { return }
         reader.pointee.fn = functions
+    }
+
+    /// The nesting level of the value that is being parsed: 1 for the reply itself.
+    private static func depth(of task: UnsafePointer<redisReadTask>?) -> Int {
+        task.map { 1 + depth(of: $0.pointee.parent) } ?? 0
     }
 
     /// hiredis's own functions, which only a reader tells.
@@ -243,7 +248,9 @@ private enum ReplyBounds {
     private nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions>? = {
         guard var bounded = standard else { return nil }
         bounded.createArray = { task, count in
-            guard count <= Int32(Limits.registryReplyElements) else { return nil }
+            // `count` is an `int` in hiredis 0.14 and a `size_t` in 1.x, where a huge value is negative in Swift.
+            guard (0...Limits.registryReplyElements).contains(Int(count)) else { return nil }
+            guard ReplyBounds.depth(of: task) <= Limits.registryReplyDepth else { return nil }
             return ReplyBounds.standard?.createArray(task, count)
         }
         let pointer = UnsafeMutablePointer<redisReplyObjectFunctions>.allocate(capacity: 1)

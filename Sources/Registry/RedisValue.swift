@@ -20,7 +20,7 @@ enum RedisValue: Hashable, Sendable {
             self = .error(String(decoding: Self.bytes(of: reply).prefix(Limits.registryErrorBytes), as: UTF8.self))
         case REDIS_REPLY_ARRAY:
             var elements: [RedisValue] = []
-            // hiredis refuses more than 7 levels, so this ends.
+            // `Limits.registryReplyDepth` bounds this recursion.
             for index in 0..<reply.elements {
                 guard let element = reply.element[index], let value = RedisValue(element.pointee) else { return nil }
                 elements.append(value)

@@ -11,6 +11,8 @@ extension Limits {
     static let registryErrorBytes = 800
     /// Elements of one array in a reply.
     static let registryReplyElements = 16_384
+    /// Arrays nested in one reply. hiredis 0.14 has this limit itself; hiredis 1.x has none.
+    static let registryReplyDepth = 7
     /// One member's entry.
     static let registryMemberBytes = 4096
     /// Names of members, the dead of the last moments included.

@@ -64,7 +64,7 @@ final class Exchange {
             Exchange.of(exchange).giveBody(UnsafeMutableRawBufferPointer(start: buffer, count: size * count))
         }
         apus_curl_set_pointer(easy, CURLOPT_READDATA, me)
-        apus_curl_set_long(easy, CURLOPT_HTTP_VERSION, Int(CURL_HTTP_VERSION_1_1))
+        apus_curl_set_long(easy, CURLOPT_HTTP_VERSION, apus_curl_http_1_1)
         apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "http,https")
         prepareBody(easy, me)
         var lines: [String] = question.headers.map { $0.value.isEmpty ? "\($0.name);" : "\($0.name): \($0.value)" }

@@ -98,7 +98,7 @@ public final class HTTPClient: @unchecked Sendable {
         guard let exchange = Exchange(question, rule: rule, done) else {
             return done(.failure(.unreachable("libcurl has no memory")))
         }
-        if let authorities { apus_curl_set_text(exchange.easy, CURLOPT_CAINFO, authorities) }
+        trustCertificates(in: authorities, for: exchange.easy)
         exchanges[exchange.easy] = exchange
         ticket.easy = exchange.easy
         curl_multi_add_handle(multi, exchange.easy)

@@ -47,7 +47,7 @@ final class MailExchange: @unchecked Sendable {
         var result = curl_easy_perform(easy)
         if result == CURLE_SSL_CONNECT_ERROR, mayBeOpen {
             // It offers an encryption that is none here.
-            apus_curl_set_long(easy, CURLOPT_USE_SSL, Int(CURLUSESSL_NONE.rawValue))
+            apus_curl_set_long(easy, CURLOPT_USE_SSL, apus_curl_tls_none)
             result = curl_easy_perform(easy)
         }
         done(outcome(result, String(cString: problem)))
@@ -96,10 +96,10 @@ final class MailExchange: @unchecked Sendable {
     /// A server without a login gets STARTTLS if it can, whoever it is: what anybody could read else is read by fewer then.
     private func prepareEncryption(_ easy: UnsafeMutableRawPointer) {
         let hasLogin = mail.user != nil
-        apus_curl_set_long(easy, CURLOPT_USE_SSL, Int(hasLogin ? CURLUSESSL_ALL.rawValue : CURLUSESSL_TRY.rawValue))
+        apus_curl_set_long(easy, CURLOPT_USE_SSL, hasLogin ? apus_curl_tls_required : apus_curl_tls_optional)
         if let user = mail.user { apus_curl_set_text(easy, CURLOPT_USERNAME, user) }
         if let password = mail.password { apus_curl_set_text(easy, CURLOPT_PASSWORD, password) }
-        if let certificates = mail.certificates { apus_curl_set_text(easy, CURLOPT_CAINFO, certificates) }
+        trustCertificates(in: mail.certificates, for: easy)
         if mayBeOpen {
             apus_curl_set_long(easy, CURLOPT_SSL_VERIFYPEER, 0)
             apus_curl_set_long(easy, CURLOPT_SSL_VERIFYHOST, 0)

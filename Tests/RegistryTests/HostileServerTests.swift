@@ -33,6 +33,17 @@ struct HostileServerTests {
         }
     }
 
+    /// hiredis 1.x parses any depth, and reading or freeing such a reply would overflow the stack.
+    @Test func aDeeplyNestedReplyIsRejected() async throws {
+        let server = try FakeServer { _ in Array((String(repeating: "*1\r\n", count: 200_000) + ":1\r\n").utf8) }
+        defer { server.end() }
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: impatient) { fixture in
+            let events = try await fixture.events.wait(count: 1)
+            guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
+            #expect(text.contains("no valid reply"))
+        }
+    }
+
     /// A reply that nobody has asked for: hiredis's own asynchronous interface asserts on it.
     @Test func aReplyTooManyIsAnError() async throws {
         let id = "$47\r\nrun_id:0123456789012345678901234567890123456789\r\n"

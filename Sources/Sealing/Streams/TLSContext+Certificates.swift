@@ -1,4 +1,5 @@
 import ApusCCrypto
+import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
@@ -32,7 +33,15 @@ extension TLSContext {
     /// - Parameter authorities: PEM; nil: those of the system.
     func believe(_ authorities: [UInt8]?) throws(TLSFailure) {
         SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
-        guard let authorities else { return try TLSFailure.check(SSL_CTX_set_default_verify_paths(pointer)) }
+        guard let authorities else {
+            try TLSFailure.check(SSL_CTX_set_default_verify_paths(pointer))
+            // An operator who names CA certificates in the environment wants no others.
+            guard getenv("SSL_CERT_FILE") == nil, getenv("SSL_CERT_DIR") == nil else { return }
+            if let bundle = SystemCertificates.bundle(replacing: String(cString: X509_get_default_cert_file())) {
+                try TLSFailure.check(SSL_CTX_load_verify_locations(pointer, bundle, nil))
+            }
+            return
+        }
         let certificates = try Certificates(authorities, called: "the authority's file")
         let store = SSL_CTX_get_cert_store(pointer)
         for one in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, one)) }

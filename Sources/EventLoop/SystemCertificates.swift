@@ -1,0 +1,18 @@
+import Glibc
+
+/// Locates the system's CA certificates.
+///
+/// libcurl and OpenSSL have the path of the CA bundle compiled in. The copies in the `apus-server` wheel were built for Debian, so
+/// on other distributions that path may not exist.
+public enum SystemCertificates {
+    /// CA bundles of Debian, Ubuntu and Arch; Fedora and RHEL (two locations); openSUSE; and Alpine.
+    public static let knownBundles = [
+        "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+        "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem",
+    ]
+
+    /// The bundle to use if a library's built-in one is missing. Nil if the built-in one exists, or if there is no other.
+    public static func bundle(replacing builtIn: String, among candidates: [String] = knownBundles) -> String? {
+        access(builtIn, R_OK) == 0 ? nil : candidates.first { access($0, R_OK) == 0 }
+    }
+}

@@ -1,0 +1,15 @@
+import ApusEventLoop
+import Testing
+
+struct SystemCertificatesTests {
+    @Test func anotherBundleIsUsedOnlyIfTheBuiltInOneIsMissing() async throws {
+        try await withDirectory { directory in
+            let (builtIn, missing, other) = (directory + "/built-in", directory + "/missing", directory + "/other")
+            #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == nil)
+            try DurableFile.replace(other, with: [1])
+            #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == other)
+            try DurableFile.replace(builtIn, with: [1])
+            #expect(SystemCertificates.bundle(replacing: builtIn, among: [missing, other]) == nil)
+        }
+    }
+}
