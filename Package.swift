@@ -9,8 +9,9 @@ import PackageDescription
 //     Sealing
 //     Wire  Service  Journal  Registry  TaskExecution  WebServer  WebClient
 //     Peers  APIModel  TaskHandlers
-//     Node  HTTPAPI  Traces
-//     ApusNode  Command  Simulation
+//     APIReports  Node  Traces
+//     HTTPAPI  Command  Simulation
+//     ApusNode  NodeCommand
 //     Program  Simulate
 //
 // Apus, ApusTesting and ApusNode are for programs of users, and alone products: a package that uses this one by its URL loads all that its products are made of.
@@ -24,6 +25,17 @@ let strict: [SwiftSetting] = [
     .enableUpcomingFeature("InternalImportsByDefault"),
 ]
 
+// Tools version 6.2 allows `unsafeFlags` in a package that others depend on by version.
+
+/// Generates code for the whole target at once, so helper functions are not compiled again for each file. It makes large targets
+/// with many async functions slower to build, so those do not use it.
+let singleObject: [SwiftSetting] = [
+    .unsafeFlags(["-Xfrontend", "-enable-single-module-llvm-emission"], .when(configuration: .release))
+]
+
+/// For targets that no task passes through. Optimizing them would only make the build longer.
+let unoptimized: [SwiftSetting] = singleObject + [.unsafeFlags(["-Onone"], .when(configuration: .release))]
+
 let httpTypes: Target.Dependency = .product(name: "HTTPTypes", package: "swift-http-types")
 let logging: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let tracing: Target.Dependency = .product(name: "Tracing", package: "swift-distributed-tracing")
@@ -33,10 +45,12 @@ let collections: Target.Dependency = .product(name: "DequeModule", package: "swi
 /// A target of ours: every one is compiled with the same strictness.
 ///
 /// - Parameter folder: nil: as the target is called, without "Apus".
-func room(_ name: String, in folder: String? = nil, _ dependencies: [Target.Dependency] = []) -> Target {
+func room(
+    _ name: String, in folder: String? = nil, _ dependencies: [Target.Dependency] = [], settings: [SwiftSetting] = []
+) -> Target {
     .target(
         name: name, dependencies: dependencies, path: "Sources/" + (folder ?? String(name.dropFirst("Apus".count))),
-        swiftSettings: strict)
+        swiftSettings: strict + settings)
 }
 
 func tests(_ name: String, _ dependencies: [Target.Dependency], exclude: [String] = []) -> Target {
@@ -79,24 +93,27 @@ let package = Package(
         room("ApusPrimitives"),
         room("ApusDigests", ["ApusCCrypto"]),
 
-        room("ApusMembership", ["ApusPrimitives", collections]),
-        room("ApusViews", ["ApusPrimitives"]),
+        room("ApusMembership", ["ApusPrimitives", collections], settings: singleObject),
+        room("ApusViews", ["ApusPrimitives"], settings: singleObject),
         room("ApusTaskLedger", ["ApusPrimitives", collections]),
         room("ApusWorkStealing", ["ApusPrimitives", collections]),
         room("ApusSchedules", ["ApusPrimitives"]),
-        room("ApusPast", ["ApusPrimitives"]),
+        room("ApusPast", ["ApusPrimitives"], settings: singleObject),
 
-        room("ApusWire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"]),
+        room("ApusWire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"], settings: singleObject),
         room("ApusEventLoop", ["ApusPrimitives", "ApusCLibuv"]),
-        room("ApusSealing", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"]),
-        room("ApusJournal", ["ApusPrimitives", "ApusEventLoop"]),
-        room("ApusRegistry", ["ApusPrimitives", "ApusEventLoop", "ApusSealing", "ApusCHiredis"]),
-        room("ApusWebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
+        room("ApusSealing", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"], settings: singleObject),
+        room("ApusJournal", ["ApusPrimitives", "ApusEventLoop"], settings: singleObject),
+        room(
+            "ApusRegistry", ["ApusPrimitives", "ApusEventLoop", "ApusSealing", "ApusCHiredis"], settings: singleObject),
+        room("ApusWebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes], settings: singleObject),
         room("ApusWebClient", ["ApusPrimitives", "ApusEventLoop", "ApusCCurl", httpTypes]),
-        room("ApusPeers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),
+        room("ApusPeers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"], settings: singleObject),
 
         room("ApusTaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
-        room("ApusService", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", logging]),
+        room(
+            "ApusService", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", logging],
+            settings: singleObject),
         room(
             "ApusNodeCore", in: "Node",
             [
@@ -126,7 +143,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusEventLoop", "ApusRegistry",
                 "ApusPeers", "ApusJournal",
-                "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulation",
+                "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulation", "ApusMutator",
             ]),
 
         room(
@@ -138,13 +155,19 @@ let package = Package(
                 "ApusCImages",
                 "ApusCChild", httpTypes, logging,
             ]),
-        room("ApusAPIModel", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", "ApusService"]),
+        room(
+            "ApusAPIModel", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", "ApusService"],
+            settings: singleObject),
+        room(
+            "ApusAPIReports",
+            ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", "ApusService", "ApusAPIModel"],
+            settings: unoptimized),
         room(
             "ApusHTTPAPI",
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
                 "ApusWebServer", "ApusService", "ApusTaskExecution",
-                "ApusAPIModel", "ApusCDashboard", "ApusSealing", "ApusPast",
+                "ApusAPIModel", "ApusAPIReports", "ApusCDashboard", "ApusSealing", "ApusPast",
                 httpTypes,
                 logging,
             ]),
@@ -164,19 +187,26 @@ let package = Package(
         room(
             "ApusCommand",
             [
+                "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusService", "ApusAPIModel", "ApusAPIReports",
+                "ApusWebClient", "ApusTaskHandlers", "ApusSealing", httpTypes, arguments, logging,
+            ], settings: unoptimized),
+        room(
+            "ApusNodeCommand",
+            [
+                "ApusCommand",
                 "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusJournal", "ApusService", "ApusAPIModel",
                 "ApusRegistry", "ApusTaskExecution", "ApusNodeCore",
                 "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusTaskHandlers", "ApusTraces", "ApusCChild",
                 "ApusSealing",
                 httpTypes, arguments, logging,
-            ]),
+            ], settings: unoptimized),
         .executableTarget(
-            name: "apus", dependencies: ["ApusCommand"], path: "Sources/Program", swiftSettings: strict),
+            name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/Program", swiftSettings: strict),
         tests(
             "CommandTests",
             [
                 "ApusPrimitives", "ApusEventLoop", "ApusWebServer", "ApusAPIModel", "ApusRegistry", "ApusService",
-                "ApusCommand", "ApusSealing",
+                "ApusCommand", "ApusNodeCommand", "ApusAPIReports", "ApusSealing",
                 httpTypes,
                 arguments, logging,
             ], exclude: ["Released"]),
@@ -185,19 +215,20 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusWire", "ApusJournal", "ApusPeers",
                 "ApusWebServer",
-                "ApusAPIModel", "ApusSealing", "ApusCommand", "apus", "Apus", "ApusTesting", "ApusNode",
+                "ApusAPIModel", "ApusAPIReports", "ApusSealing", "ApusCommand", "ApusNodeCommand", "apus", "Apus",
+                "ApusTesting", "ApusNode",
                 httpTypes, tracing, .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
             ], exclude: ["Released"]),
         tests(
             "HTTPAPITests",
             [
                 "ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusHTTPAPI", "ApusPast",
+                "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusPast",
                 httpTypes,
                 logging, "ApusMutator",
             ], exclude: ["Golden", "Released"]),
 
-        // Makes inputs for the tests of parsers.
+        // Test support: generates inputs for parsers, and scales property tests.
         .target(name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Mutator", swiftSettings: strict),
         tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
         tests("DigestsTests", ["ApusDigests"]),
@@ -206,7 +237,7 @@ let package = Package(
             "WebServerTests",
             ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes, "ApusMutator"]),
         tests("MembershipTests", ["ApusPrimitives", "ApusMembership"]),
-        tests("ViewsTests", ["ApusPrimitives", "ApusViews"]),
+        tests("ViewsTests", ["ApusPrimitives", "ApusViews", "ApusMutator"]),
         tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", "ApusMutator", collections]),
         tests("WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
         tests("PastTests", ["ApusPrimitives", "ApusPast", "ApusMutator"]),

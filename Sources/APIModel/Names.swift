@@ -22,3 +22,10 @@ extension TaskSpec.Delivery {
         }
     }
 }
+
+extension [WaitReason: UInt64] {
+    /// Every reason is there.
+    package var named: [String: UInt64] {
+        .init(uniqueKeysWithValues: WaitReason.allCases.map { ($0.name, self[$0] ?? 0) })
+    }
+}

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 public import ApusService
-import ApusTaskLedger
+package import ApusTaskLedger
 
 /// Answer of `GET /api/tasks/{id}`. Every member is always there, null if it does not apply; in listings `payload` and
 /// `result` are left out, since a page of them could be a gigabyte.
@@ -363,7 +363,7 @@ extension TaskDocument.Callback: JSONWritable {
 }
 
 extension TaskDocument.Failure: JSONWritable {
-    init(_ failure: TaskFailure, of taskType: String? = nil) {
+    package init(_ failure: TaskFailure, of taskType: String? = nil) {
         let error = ErrorCause(of: failure)
         self.init(
             type: failure.type, message: failure.message, isRetryable: failure.isRetryable, cause: error.cause,

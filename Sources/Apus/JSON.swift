@@ -13,8 +13,6 @@ package import Foundation
 /// | payload | who submits | any worker, perhaps an older one | numbers, unless the type says `hasTextDates` |
 /// | result | a worker | who submitted the task | what the payload had: no older program can have sent a text |
 /// | checkpoint | an attempt | the next one, perhaps at an older worker | numbers |
-///
-/// The next version writes RFC 3339 everywhere: by then each program that it meets can read that.
 package enum JSON {
     static func encoder(hasTextDates: Bool = false) -> JSONEncoder {
         let encoder = JSONEncoder()

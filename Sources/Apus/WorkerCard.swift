@@ -1,7 +1,7 @@
 import Foundation
 
 /// The version of the library, which is that of the nodes that come with it.
-package enum Library { package static let version = "1.1.0" }
+package enum Library { package static let version = "1.3.0" }
 
 /// What a worker says of itself whenever it asks for tasks: lists of workers show it.
 struct WorkerCard: Sendable {

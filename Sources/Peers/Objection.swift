@@ -1,6 +1,6 @@
 /// What a node answers instead of what it was asked for: why it cannot.
 ///
-/// Nodes of commit 1f272f2 do not know it. For them it is an answer that makes no sense, whatever they have asked: none of their readers
+/// Nodes of Apus 1.1 do not know it. For them it is an answer that makes no sense, whatever they have asked: none of their readers
 /// takes a body that begins with so many bytes 0xFF.
 public struct Objection: Hashable, Sendable {
     public var reason: String

@@ -63,7 +63,7 @@ extension Collection {
 extension Limits {
     /// Entries, records or keys of one part: of a journal's record, or of a message between nodes.
     public static let partCount = 2048
-    /// What readers take of them. Commit 1f272f2 packed its journals by bytes alone: 256 KiB, of which each element counts 64 at least.
+    /// What readers take of them. Apus 1.1 packed its journals by bytes alone: 256 KiB, of which each element counts 64 at least.
     public static var readablePartCount: Int {
         return 4097
     }

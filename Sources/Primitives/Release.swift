@@ -1,5 +1,5 @@
 /// What this program calls itself.
 public enum Release {
     /// Semantic versioning: what is written against a version works with all later ones of the same first number.
-    public static let version = "1.1.0"
+    public static let version = "1.3.0"
 }

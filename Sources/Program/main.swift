@@ -1,3 +1,3 @@
-import ApusCommand
+import ApusNodeCommand
 
 Program.run()

@@ -37,7 +37,7 @@ public protocol ClusterService: Sendable {
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome
     /// Ends a task that waits for a client. Only the first answer counts.
     func answer(_ id: TaskID, with answer: ClientAnswer) async throws(Untold) -> AnswerOutcome
-    /// Has a view say that all members read what nodes of 1f272f2 cannot. It returns at once if one does.
+    /// Has a view say that all members read what nodes of Apus 1.1 cannot. It returns at once if one does.
     ///
     /// - Returns: why that cannot be now; nil: it is so.
     func useNewWords() async -> SubmissionRefusal?

@@ -98,7 +98,7 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// Whether anybody is to be told of the end of any of it.
     public var hasCallbacks: Bool { callbackURL != nil || steps.contains { $0.spec.callbackURL != nil } }
 
-    /// Whether every member has to be newer than 1f272f2 for it.
+    /// Whether every member has to be newer than Apus 1.1 for it.
     public var needsNewWords: Bool {
         plan.pausesOnFailure || steps.contains(where: \.spec.needsNewWords) || taskTypes.contains(TaskSpec.nestedType)
     }

@@ -2,6 +2,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// What this machine remembers of its cluster, and the lock on it.
 struct ClusterFolderTests {

@@ -4,6 +4,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// `journal inspect` and `journal repair`: which folders they take, and which not.
 struct JournalVerbTests {

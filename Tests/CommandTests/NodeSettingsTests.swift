@@ -6,6 +6,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// The settings of a node: where they come from, what beats what, and what is refused.
 struct NodeSettingsTests {

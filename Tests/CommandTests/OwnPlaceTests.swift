@@ -3,6 +3,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// `--name auto` and `--advertise auto`.
 @Suite struct OwnPlaceTests {

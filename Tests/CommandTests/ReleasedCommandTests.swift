@@ -3,6 +3,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// What scripts for released versions say is still understood. `Released/VERSION.txt` has a verb a line, with its arguments and
 /// flags.

@@ -3,6 +3,7 @@ import ApusPrimitives
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 struct SeedResolutionTests {
     @Test(arguments: [("10.1.2.3", true), ("localhost", true), ("no-such-host.invalid", false)])

@@ -4,6 +4,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// Files and folders that settings name.
 @Suite struct SettingFileTests {

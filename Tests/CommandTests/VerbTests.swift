@@ -3,6 +3,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 /// What people type who do not know the verbs by heart.
 @Suite struct VerbTests {

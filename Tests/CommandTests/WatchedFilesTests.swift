@@ -2,6 +2,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 @Suite(.timeLimit(.minutes(1))) struct WatchedFilesTests {
     private func put(_ text: String, at path: String) throws {

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusService
 import HTTPTypes
 import Testing

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPast
 import ApusPrimitives
 import ApusService

@@ -58,7 +58,7 @@ import Testing
         var mutator = Mutator(texts: [body], words: Self.words)
         var statuses: Set<Int> = []
         let api = Routes()
-        for _ in 0..<Mutator.rounds(600) {
+        for _ in 0..<Mutator.rounds(TestScale.isQuick ? 200 : 600) {
             await Task.yield()
             let bytes = mutator.next()
             let answer = await api.send(method, path, bytes)

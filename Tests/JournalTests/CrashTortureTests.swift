@@ -1,4 +1,5 @@
 import ApusEventLoop
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -54,7 +55,7 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
         let workload = Workload(policy: policy)
         let count = try operations(workload).count
         #expect(count > 80)
-        for operation in 0..<count {
+        for operation in TestScale.sample(0..<count, every: 5) {
             for fault in [MemoryVolume.Fault.crashBefore, .crashAfter] {
                 let (volume, tally) = try crash(workload, at: operation, fault)
                 let survivals: [MemoryVolume.Survival] = [
@@ -112,7 +113,7 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
         var stopped = 0
         for policy in policies {
             let workload = Workload(policy: policy)
-            for operation in 0..<(try operations(workload).count) {
+            for operation in TestScale.sample(0..<(try operations(workload).count), every: 5) {
                 let (volume, tally) = try crash(workload, at: operation, .crashAfter)
                 for survival in [MemoryVolume.Survival.everything, .some(seed: UInt64(operation))] {
                     await Task.yield()
@@ -143,6 +144,6 @@ let policies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
                 }
             }
         }
-        #expect(stopped > 1000)
+        #expect(stopped > (TestScale.isQuick ? 200 : 1000))
     }
 }

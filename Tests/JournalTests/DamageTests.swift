@@ -1,4 +1,5 @@
 import ApusEventLoop
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -57,17 +58,19 @@ import Testing
         #expect(closed ? last.records == 0 : last.records > 0)
         var refused = 0
         var cut = 0
+        var flippedInLastGroup = 0
         for (file, content) in volume.contents.sorted(by: { $0.key < $1.key }) {
             let isEmpty = content.count == SegmentHeader.bytes
             // A closed one differs in its last group only.
             let first = closed ? (file == last.file ? last.range.lowerBound : content.count) : 0
-            for bit in first * 8..<content.count * 8 {
+            for bit in TestScale.sample(first * 8..<content.count * 8, every: 7) {
                 await Task.yield()
                 var flipped = content
                 flipped[bit / 8] ^= 1 << UInt8(bit % 8)
                 let disk = volume.survivor(.everything, VirtualScheduler())
                 disk.set(file, flipped)
                 let isLast = file == last.file && last.range.contains(bit / 8)
+                if isLast { flippedInLastGroup += 1 }
                 do {
                     let found = try Found(disk)
                     guard isLast || isEmpty else {
@@ -94,8 +97,9 @@ import Testing
                 if !disk.log.isEmpty, isLast == false, !isEmpty { Issue.record("a refused journal was changed") }
             }
         }
-        #expect(cut == last.range.count * 8)
-        #expect(closed || refused > 3000 * 8)
+        #expect(cut == flippedInLastGroup && cut > 0)
+        #expect(TestScale.isQuick || cut == last.range.count * 8)
+        #expect(closed || refused > TestScale.sample(0..<3000 * 8, every: 7).count)
     }
 
     /// Every prefix of the last group: all before it is found, and what is there of it is cut.

@@ -2,29 +2,35 @@ import Foundation
 import Testing
 
 extension ProcessTests {
-    /// The commands of the README and the manual, in their order, on one cluster.
-    @Suite struct DocumentedCommands {
-        @Test func workAsPrinted() async throws {
-            let supervisor = try Supervisor()
-            do {
-                var reader = try ManualReader(project: Manual.project, supervisor: supervisor)
-                for name in Manual.pages {
-                    do {
-                        let page = try ManualPage(Manual.text(of: name))
-                        for omission in page.omissions { print("not run: \(name), \(omission)") }
-                        try await reader.follow(page)
-                    } catch {
-                        // The next page begins with a cluster that is well again.
-                        Issue.record("\(name), \(error)")
-                    }
-                }
-            } catch {
-                try await supervisor.end()
-                throw error
-            }
-            try await supervisor.end()
-        }
+    @Suite struct ReadmeCommands {
+        @Test func workAsPrinted() async throws { try await runCommands(of: ["README.md"]) }
     }
+
+    @Suite struct DocumentedCommands {
+        @Test func workAsPrinted() async throws { try await runCommands(of: Manual.pages.filter { $0 != "README.md" }) }
+    }
+}
+
+/// Runs the commands of the pages in their order, on one cluster.
+private func runCommands(of pages: [String]) async throws {
+    let supervisor = try Supervisor()
+    do {
+        var reader = try ManualReader(project: Manual.project, supervisor: supervisor)
+        for name in pages {
+            do {
+                let page = try ManualPage(Manual.text(of: name))
+                for omission in page.omissions { print("not run: \(name), \(omission)") }
+                try await reader.follow(page)
+            } catch {
+                // The next page starts by repairing the cluster with `up`.
+                Issue.record("\(name), \(error)")
+            }
+        }
+    } catch {
+        try await supervisor.end()
+        throw error
+    }
+    try await supervisor.end()
 }
 
 /// The README and the pages of the manual, by their paths below the project's folder.

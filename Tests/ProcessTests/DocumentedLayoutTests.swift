@@ -26,7 +26,7 @@ extension ProcessTests {
             }
             let order =
                 try ["Apus.md"] + pages(in: "Sources/Apus/Documentation.docc/Apus.md", below: "\n## Topics\n")
-            #expect(try pages(in: "README.md", below: "\n## Manual\n") == order)
+            #expect(try pages(in: "README.md", below: "\n## Documentation\n") == order)
             #expect(order.sorted() == Manual.pages.dropFirst().map { URL(filePath: $0).lastPathComponent })
         }
 
@@ -35,7 +35,7 @@ extension ProcessTests {
                 Set(String(text).matches(of: /\d+[.,]\d+/).map { String($0.output) })
             }
             let paragraphs = try Manual.text(of: "README.md").split(separator: "\n\n")
-            let shown = figures(in: try #require(paragraphs.first { $0.hasPrefix("| what | figure |") }))
+            let shown = figures(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
             let measured = figures(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
             #expect(!shown.isEmpty)
             #expect(shown.subtracting(measured).isEmpty)

@@ -64,7 +64,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled(if: hasPromtool, "there is no promtool: scripts/setup --tests installs it"))
+        @Test(.enabled(if: hasPromtool, "there is no promtool: scripts/setup --all-tests installs it"))
         func promtoolFindsNothingWrong() async throws {
             try await LocalCluster.run(.init(nodes: 1)) { cluster in
                 let (code, output) = try await run(

@@ -33,7 +33,7 @@ extension ProcessTests {
             }
         }
 
-        /// What commit 1f272f2 wrote after these requests, and refused at its next start:
+        /// What Apus 1.1 wrote after these requests, and refused at its next start:
         ///
         /// - 2,500 tasks with short keys, and a snapshot; 2,050 dead letters run again at once with 64 slots;
         /// - a chain of 1,000 tasks with a `gather`; a step that names its parent twice, once in capitals;

@@ -6,6 +6,7 @@ import Foundation
 import Testing
 
 @testable import ApusCommand
+@testable import ApusNodeCommand
 
 extension ProcessTests {
     /// A record of the journal that is as it was written, and that this version cannot read.

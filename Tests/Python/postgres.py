@@ -16,7 +16,7 @@ from conftest import free_port, until
 def _programs():
     """Debian keeps them out of PATH."""
     found = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None) or shutil.which("initdb")
-    assert found, "there is no server of PostgreSQL: scripts/setup --tests installs it"
+    assert found, "there is no server of PostgreSQL: scripts/setup --all-tests installs it"
     return pathlib.Path(found).resolve().parent
 
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -88,7 +89,7 @@ import Testing
         }
     }
 
-    @Test(arguments: 1...100 as ClosedRange<UInt64>)
+    @Test(arguments: TestScale.sample(1...100 as ClosedRange<UInt64>, every: 10))
     func whatIsKeptIsToldAsItWasAndTheRestNotAtAll(seed: UInt64) throws {
         let (record, past) = Self.life(seed: seed, steps: 250)
         #expect(record.history.cut > 0)

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -43,7 +44,8 @@ import Testing
     }
 
     /// Compared with a plain table: keys are bound, bound anew for another time, and given up.
-    @Test(arguments: 1...8) func theyAreWhatAPlainTableWouldHave(seed: UInt64) {
+    @Test(arguments: TestScale.sample(1...8 as ClosedRange<UInt64>, every: 8))
+    func theyAreWhatAPlainTableWouldHave(seed: UInt64) {
         var random = SeededGenerator(seed: seed)
         var keys = KeyBindings()
         var plain: [KeyName: KeyBinding] = [:]

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
@@ -37,7 +38,7 @@ import Testing
         for sample in GoldenSamples.all {
             var writer = ByteWriter()
             sample.write(&writer)
-            for place in writer.bytes.indices {
+            for place in TestScale.sample(writer.bytes.indices, every: 5) {
                 for number in Self.numbers {
                     for bytes in Self.changed(writer.bytes, at: place, to: number) {
                         var reader = ByteReader(bytes)

@@ -119,7 +119,7 @@ import Testing
         #expect(again.parents == [GoldenSamples.outcome, nil])
     }
 
-    /// As commit 1f272f2 wrote its journals: 256 KiB of the smallest entries, or of short keys.
+    /// As Apus 1.1 wrote its journals: 256 KiB of the smallest entries, or of short keys.
     @Test func recordsThatWerePackedByBytesAloneAreRead() throws {
         let entries = (1...4097 as ClosedRange<UInt64>).map { sequence in
             LedgerEntry(place: Place(term: Term(1), sequence: sequence), event: .forgotten(GoldenSamples.id))

@@ -33,7 +33,7 @@ import Testing
         }
     }
 
-    /// Nodes of commit 1f272f2 read an answer without the field, and skip it.
+    /// Nodes of Apus 1.1 read an answer without the field, and skip it.
     @Test func aVoterSaysThatItKnowsSuccessions() throws {
         let reply = PermitReply(number: 5, disk: StoreID(9), verdict: .granted, knowsSuccessions: true)
         #expect(GoldenSamples.hex { $0.permitReply(reply) } == "05" + "0000000000000009" + "01" + "0200")

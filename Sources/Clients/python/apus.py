@@ -74,7 +74,7 @@ __all__ = [
     "Call", "Client", "Context", "Failure", "Later", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
     "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
 ]
-__version__ = "1.1.0"
+__version__ = "1.3.0"
 
 if typing.TYPE_CHECKING:
     # Where the folder is missing these are anything. `Unpack` is in `typing` in later versions of Python.

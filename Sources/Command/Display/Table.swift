@@ -2,8 +2,8 @@ import Foundation
 
 /// Columns of text, aligned, as wide as they must be. What does not fit into the given width loses whole columns, those
 /// with the greatest `rank` first; then the text of the last column is cut, and then that of the widest ones.
-struct Table {
-    struct Column {
+package struct Table {
+    package struct Column {
         var title: String
         var isRightAligned = false
         /// 0: never left out.
@@ -11,27 +11,39 @@ struct Table {
         /// A part of its text is of no use.
         var isWhole = false
 
+        package init(title: String, isRightAligned: Bool = false, rank: Int = 0, isWhole: Bool = false) {
+            self.title = title
+            self.isRightAligned = isRightAligned
+            self.rank = rank
+            self.isWhole = isWhole
+        }
+
         /// Numbers and ids are whole by themselves.
         fileprivate var mayBeCut: Bool { !isWhole && !isRightAligned && title != "id" }
     }
 
-    struct Cell: ExpressibleByStringLiteral {
+    package struct Cell: ExpressibleByStringLiteral {
         var text: String
         var colour: Terminal.Colour?
 
-        init(_ text: String, _ colour: Terminal.Colour? = nil) {
+        package init(_ text: String, _ colour: Terminal.Colour? = nil) {
             self.text = text
             self.colour = colour
         }
 
-        init(stringLiteral text: String) { self.init(text) }
+        package init(stringLiteral text: String) { self.init(text) }
 
         /// A count; `-` if it is not known.
-        init(_ count: (some BinaryInteger)?) { self.init(count.map(compact) ?? "-") }
+        package init(_ count: (some BinaryInteger)?) { self.init(count.map(compact) ?? "-") }
     }
 
     var columns: [Column]
-    var rows: [[Cell]] = []
+    package var rows: [[Cell]]
+
+    package init(columns: [Column], rows: [[Cell]] = []) {
+        self.columns = columns
+        self.rows = rows
+    }
 
     /// Between two columns.
     private static let gap = "  "
@@ -66,7 +78,7 @@ struct Table {
     }
 
     /// Lines, the titles first. `width` nil: as wide as it gets.
-    func lines(width: Int?, terminal: Terminal) -> [String] {
+    package func lines(width: Int?, terminal: Terminal) -> [String] {
         var shown = Array(columns.indices)
         var widths = columns.indices.map { widthOf($0) }
         if let width {

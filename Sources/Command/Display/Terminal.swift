@@ -1,7 +1,7 @@
 import Foundation
 
 /// Where output goes, and what it may look like there.
-struct Terminal: Sendable {
+package struct Terminal: Sendable {
     /// Colours, only for people: not in a pipe, and not with `NO_COLOR` (no-color.org).
     var isColoured: Bool
     var isInteractive: Bool
@@ -10,7 +10,7 @@ struct Terminal: Sendable {
     /// Lines that are seen at once; nil: it is no screen.
     var rows: Int?
 
-    static let output = Terminal(descriptor: STDOUT_FILENO)
+    package static let output = Terminal(descriptor: STDOUT_FILENO)
 
     init(descriptor: Int32, environment: [String: String] = ProcessInfo.processInfo.environment) {
         isInteractive = isatty(descriptor) == 1
@@ -29,7 +29,7 @@ struct Terminal: Sendable {
         self.rows = rows
     }
 
-    enum Colour: String {
+    package enum Colour: String {
         case red = "31"
         case green = "32"
         case yellow = "33"
@@ -46,7 +46,7 @@ struct Terminal: Sendable {
 }
 
 /// Writes at once, also into a pipe.
-func say(_ text: String, terminator: String = "\n") {
+package func say(_ text: String, terminator: String = "\n") {
     print(text, terminator: terminator)
     fflush(nil)
 }
@@ -84,6 +84,6 @@ actor Progress {
 }
 
 /// `0.12 s`
-func shown(_ duration: Duration, digits: Int = 1) -> String {
+package func shown(_ duration: Duration, digits: Int = 1) -> String {
     String(format: "%.\(digits)f s", duration / .seconds(1))
 }

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 
 /// Tasks by why they wait, in the words that the dashboard has, too.

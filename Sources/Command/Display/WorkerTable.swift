@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 
 extension Table {
     /// The workers of users, one a line.

@@ -2,26 +2,26 @@ import ApusTaskHandlers
 import Foundation
 
 /// A sentence for the user, who can do something about it; the process ends with `code`.
-struct CommandFailure: Error, CustomStringConvertible {
-    var message: String
-    var code: Int32 = 1
+package struct CommandFailure: Error, CustomStringConvertible {
+    package var message: String
+    package var code: Int32 = 1
     /// A node is there, and TLS with it has failed: that is more than that nobody answers.
     var isOfTLS = false
-    var description: String { message }
+    package var description: String { message }
 
-    init(_ message: String, code: Int32 = 1) {
+    package init(_ message: String, code: Int32 = 1) {
         self.message = message
         self.code = code
     }
 }
 
 /// The folder of a local cluster: `cluster.json`, `redis/`, and for every node `node-I/log` and `node-I/data`.
-struct ClusterFolder: Sendable {
+package struct ClusterFolder: Sendable {
     /// Absolute.
     let path: String
 
     /// `APUS_HOME`, or `.cluster` in the current folder.
-    init(environment: [String: String] = ProcessInfo.processInfo.environment) {
+    package init(environment: [String: String] = ProcessInfo.processInfo.environment) {
         let said = environment["APUS_HOME"].flatMap { $0.isEmpty ? nil : $0 } ?? ".cluster"
         path = URL(filePath: said).standardizedFileURL.path(percentEncoded: false)
     }
@@ -95,6 +95,8 @@ struct ClusterFolder: Sendable {
         let known = state.nodes.map { String($0.index) }.joined(separator: ", ")
         throw CommandFailure("there is no node \(index); there are: \(known)")
     }
+
+    package func dataDirectory(ofNode index: Int) throws -> String { data(try require(index, in: require())) }
 
     /// Holds a lock on the folder while `body` runs: two verbs that change the cluster never do at the same time.
     func exclusively<Result>(_ body: () async throws -> Result) async throws -> Result {

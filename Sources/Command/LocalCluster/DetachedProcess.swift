@@ -1,10 +1,10 @@
 import Foundation
 
 /// A process could not be started.
-struct LaunchError: Error, CustomStringConvertible {
+package struct LaunchError: Error, CustomStringConvertible {
     var executable: String
     var reason: String
-    var description: String { "cannot start \(executable): \(reason)" }
+    package var description: String { "cannot start \(executable): \(reason)" }
 }
 
 /// Starts a process that outlives this one: in a session of its own, with no input, its output appended to a file, every

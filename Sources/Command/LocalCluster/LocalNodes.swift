@@ -70,7 +70,10 @@ struct LocalNodes {
         } else if let redis = state.redis {
             arguments += ["--registry", "redis://127.0.0.1:\(redis.port)/0"]
         }
-        let seeds = state.nodes.filter { $0.index != node.index }.map { "127.0.0.1:\($0.peerPort)" }
+        // Without Redis the first seed bootstraps the cluster, so every node gets the same list, which includes itself.
+        let seeds = state.nodes.filter { state.redis == nil || $0.index != node.index }.map {
+            "127.0.0.1:\($0.peerPort)"
+        }
         if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
         // What was said for all of them in the environment goes to them by itself.
         if !isSaid(.callbackSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {

@@ -7,8 +7,20 @@ import Foundation
 struct LocalRedis {
     let home: ClusterFolder
 
-    /// Starts it unless it runs. The port stays what it was: nodes that run know it. Returns what was done, for the user.
+    /// Starts Redis unless it is running, and returns a message for the user. The port is kept, since running nodes use it.
+    ///
+    /// A cluster that has never had a Redis goes without one while `redis-server` is not installed. It gets one only when all
+    /// its nodes are stopped, so that they all store results in the same place.
     func ensure(in state: inout ClusterState) async throws -> String {
+        if state.redis == nil {
+            let consequence = "nodes find each other through seeds and store results themselves"
+            if findExecutable("redis-server") == nil {
+                return "running without Redis (redis-server is not installed): \(consequence)"
+            }
+            if state.nodes.contains(where: { $0.process?.isAlive == true }) {
+                return "running without Redis (`\(calledAs) down` and `\(calledAs) up` add it): \(consequence)"
+            }
+        }
         if let redis = state.redis, let process = redis.process, process.isAlive {
             if process.state == .stopped {
                 throw CommandFailure(
@@ -42,7 +54,9 @@ struct LocalRedis {
 
     private func start(port: UInt16, password: String?) async throws -> ProcessIdentity {
         guard let executable = findExecutable("redis-server") else {
-            throw CommandFailure("redis-server is not installed: `scripts/setup` installs it")
+            throw CommandFailure(
+                "the cluster in \(home.path) stores its results in Redis, but redis-server is not in PATH: "
+                    + "install it, or delete the cluster with `\(calledAs) down --wipe`")
         }
         try home.create(home.redisFolder)
         let log = home.redisFolder + "/log"

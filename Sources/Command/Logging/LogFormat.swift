@@ -1,12 +1,12 @@
 import Glibc
 
 /// How the events of a node's log are written.
-enum LogFormat: String, Sendable {
+package enum LogFormat: String, Sendable {
     case text
     case json
 
     /// What `--log-format` may say.
-    enum Choice: String, Sendable, CaseIterable {
+    package enum Choice: String, Sendable, CaseIterable {
         case auto
         case text
         case json
@@ -14,7 +14,7 @@ enum LogFormat: String, Sendable {
 
     /// `auto` is text wherever people read: on a terminal, in a file (such as those of `up`, which `logs` shows, or of a shell's `2>`), and
     /// in the journal of systemd. What remains are pipes and sockets: there a collector listens, of containers above all, and gets JSON.
-    init(_ choice: Choice, descriptor: Int32 = STDERR_FILENO, journal: String?) {
+    package init(_ choice: Choice, descriptor: Int32 = STDERR_FILENO, journal: String?) {
         switch choice {
         case .text: self = .text
         case .json: self = .json

@@ -1,12 +1,12 @@
-import ApusPrimitives
-import ApusService
+package import ApusPrimitives
+package import ApusService
 import Glibc
-import Logging
+package import Logging
 
 /// Where the loggers of a node write: a line of text or of JSON for each event, to the standard error.
 ///
 /// The level is the shared one, unless one was set for a logger of its own.
-struct NodeLog: LogHandler {
+package struct NodeLog: LogHandler {
     private let shared: SharedLogLevel
     private let node: NodeName
     private let write: @Sendable (String) -> Void
@@ -15,7 +15,7 @@ struct NodeLog: LogHandler {
     private var own: Logger.Level?
 
     /// - Parameter write: takes lines, each with its end.
-    init(
+    package init(
         _ node: NodeName, format: LogFormat, level: SharedLogLevel,
         write: @escaping @Sendable (String) -> Void = StandardError.write
     ) {
@@ -26,20 +26,20 @@ struct NodeLog: LogHandler {
         metadataProvider = LoggingSystem.metadataProvider
     }
 
-    var logLevel: Logger.Level {
+    package var logLevel: Logger.Level {
         get { own ?? shared.level }
         set { own = newValue }
     }
 
-    var metadata: Logger.Metadata = [:]
-    var metadataProvider: Logger.MetadataProvider?
+    package var metadata: Logger.Metadata = [:]
+    package var metadataProvider: Logger.MetadataProvider?
 
-    subscript(metadataKey key: String) -> Logger.Metadata.Value? {
+    package subscript(metadataKey key: String) -> Logger.Metadata.Value? {
         get { metadata[key] }
         set { metadata[key] = newValue }
     }
 
-    func log(event: LogEvent) {
+    package func log(event: LogEvent) {
         var fields = metadata
         fields.merge(metadataProvider?.get() ?? [:]) { $1 }
         fields.merge(event.metadata ?? [:]) { $1 }

@@ -1,4 +1,4 @@
-import ApusNodeCore
+package import ApusService
 import Foundation
 import Glibc
 import Synchronization
@@ -7,9 +7,9 @@ import Synchronization
 ///
 /// A log driver that stands still leaves a pipe full, and a write that waits for it would stop the whole node. What cannot be
 /// written at once goes into a queue, which a thread of its own empties; beyond `capacity` lines are dropped, and counted.
-final class StandardError: Sendable {
-    static let shared = StandardError(descriptor: STDERR_FILENO)
-    static func write(_ line: String) { shared.write(line) }
+package final class StandardError: Sendable {
+    package static let shared = StandardError(descriptor: STDERR_FILENO)
+    package static func write(_ line: String) { shared.write(line) }
 
     private struct State {
         var queue: [UInt8] = []  // Bound: `capacity`.
@@ -29,7 +29,7 @@ final class StandardError: Sendable {
         self.capacity = capacity
     }
 
-    var loss: LogLoss {
+    package var loss: LogLoss {
         LogLoss(lines: all.load(ordering: .relaxed), isGoingOn: state.withLock { $0.dropped > 0 })
     }
 
@@ -99,7 +99,7 @@ final class StandardError: Sendable {
     }
 
     /// Gives who reads it some time for what is left: the last lines tell why a process ends.
-    func finish() {
+    package func finish() {
         let end = ContinuousClock.now + .seconds(1)
         while state.withLock({ $0.isDraining }), ContinuousClock.now < end { usleep(1000) }
     }

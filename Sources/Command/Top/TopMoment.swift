@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 
 /// What a cluster says at one moment.
 struct TopMoment: Sendable {

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import Foundation
 
 /// What the rows of `top` are.

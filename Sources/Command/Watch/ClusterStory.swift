@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 
 /// What happens to a cluster, in sentences: found by comparing what it says now with what it said before.

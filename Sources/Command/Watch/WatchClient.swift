@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import HTTPTypes
 
 /// Asks the node of a cluster that has answered before, and another one when that does not any more.

@@ -125,6 +125,7 @@ extension NodeService {
     }
 
     /// Asks the primary of a ledger.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func ask<Request, Reply>(
         _ ledger: LedgerAssignment, _ call: Call<Request, Reply?>, _ request: Request
     ) async throws(BackupFailure) -> Reply {

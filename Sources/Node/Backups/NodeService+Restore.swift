@@ -16,7 +16,7 @@ extension NodeService {
         if !settings.isEmpty || !lines.items.isEmpty {
             try await inOneView { (view) async throws(BackupFailure) in try await requireBackups(in: view) }
         }
-        // Nodes of 1f272f2 cannot read the entry `restored`, whatever its task says.
+        // Nodes of Apus 1.1 cannot read the entry `restored`, whatever its task says.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewWords) {
             switch await useNewWords() {
             case nil: break

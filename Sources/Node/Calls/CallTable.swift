@@ -10,6 +10,7 @@ enum CallTable {
         /// No `PeerReply`: the frame came without a question.
         let take: @Sendable (Frame, NodeContext, NodeID, PeerReply?) throws(WireError) -> Void
 
+        @inline(never) @_semantics("optimize.sil.specialize.generic.never")
         init<Request, Reply>(_ call: Call<Request, Reply>) {
             tag = call.tag
             speaker = call.speaker

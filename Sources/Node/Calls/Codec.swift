@@ -26,6 +26,7 @@ struct Codec<Value>: Sendable {
     }
 
     /// The whole body: bytes that remain are an error.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func value(of frame: Frame, at now: Instant) throws(WireError) -> Value {
         var reader = ByteReader(frame.body, now: now)
         do {
@@ -37,6 +38,7 @@ struct Codec<Value>: Sendable {
         }
     }
 
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     static func array<Element>(of element: Codec<Element>, upTo limit: Int, _ field: String) -> Codec<[Element]> {
         Codec<[Element]>({ $0.array($1, element.write) }) { reader in
             try (0..<reader.count(upTo: limit, field)).map { _ in try element.read(&reader) }

@@ -3,11 +3,15 @@ import ApusPrimitives
 import ApusWire
 
 /// Asking and telling nodes: this one, whose actors are called at once, or another one, which is sent a frame.
+///
+/// The generic functions here, and others that only pass a request or a reply along, are marked so that the optimizer does not
+/// specialize them. A copy for each message type makes the build much longer and the node no faster.
 extension NodeContext {
     // MARK: From any thread
 
     /// - Parameter limit: another node has so long to answer, and the way there and back besides; this one keeps to limits of its own.
     /// - Returns: `timedOut` if the question may have arrived and has no answer, or none that makes sense.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at name: NodeName, within limit: Duration
     ) async -> Result<Reply, PeerError> {
@@ -19,6 +23,7 @@ extension NodeContext {
     }
 
     /// Asks another process.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, of peer: NodeID, within limit: Duration
     ) async -> Result<Reply, PeerError> {
@@ -31,6 +36,7 @@ extension NodeContext {
     ///
     /// - Parameter isNew: nodes of an earlier version are not asked: see `canAsk`.
     /// - Returns: what they answer, and who does not.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callOthers<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool = false
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
@@ -71,6 +77,7 @@ extension NodeContext {
     func process(_ name: NodeName) -> NodeID? { name == self.name ? identity : peers[name] }
 
     /// `completion` is called on the loop: before this returns, if this node knows the answer.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at process: NodeID, within limit: Duration,
         _ completion: @escaping @Sendable (Result<Reply, PeerError>) -> Void
@@ -119,6 +126,7 @@ extension NodeContext {
     // MARK: Frames
 
     /// With `readsBack`, what no node could read ends this one.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func frame<Value>(_ codec: Codec<Value>, _ tag: MessageTag, _ value: Value) -> Frame {
         let frame = codec.frame(tag, value, at: now)
         if configuration.readsBack {
@@ -134,6 +142,7 @@ extension NodeContext {
     // MARK: Answers
 
     /// This node asks itself. What it says is bound as if it went to another node, which may have to answer next time.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func answer<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, _ completion: @escaping @Sendable (Reply?) -> Void
     ) {
@@ -150,6 +159,7 @@ extension NodeContext {
     }
 
     /// An answer that makes no sense is as good as none: the question has arrived, and nobody knows what came of it.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func read<Request, Reply>(
         _ answer: Result<Frame, PeerError>, _ call: Call<Request, Reply>, from peer: NodeID
     ) -> Result<Reply, PeerError> {

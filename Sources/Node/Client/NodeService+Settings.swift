@@ -36,7 +36,7 @@ extension NodeService {
         return nil
     }
 
-    /// Until the first use nothing is written that 1f272f2 cannot read, so the way back is open.
+    /// Until the first use nothing is written that Apus 1.1 cannot read, so the way back is open.
     func useNewWords() async -> SubmissionRefusal? {
         var isRaised: Bool { (node.settings?.vocabulary ?? 0) >= Limits.vocabularyOfWaits }
         guard !isRaised else { return nil }

@@ -134,6 +134,7 @@ extension NodeService {
     ///
     /// - Returns: what they answer, and whose tasks are missing from it: who does not answer, and who owned a ledger that
     ///   nobody serves.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callAll<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool = false
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {

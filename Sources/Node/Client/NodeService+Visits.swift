@@ -101,6 +101,7 @@ extension NodeService {
     }
 
     /// Does the same for all at the same time, and returns what comes of it in their order.
+    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func together<Element: Sendable, Value: Sendable>(
         _ elements: [Element], _ work: @escaping @Sendable (Element) async -> Value
     ) async -> [Value] {

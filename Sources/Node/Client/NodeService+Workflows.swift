@@ -125,7 +125,7 @@ extension NodeService {
         return page
     }
 
-    /// An owner of 1f272f2 tells a callback of 100 steps, as it always has.
+    /// An owner of Apus 1.1 tells a callback of 100 steps, as it always has.
     private func isTooOldForPages(_ owner: NodeName?) async -> Bool {
         guard let owner, owner != node.name, (settings?.vocabulary ?? 0) < Limits.vocabularyOfWaits,
             case .success(let status) = await node.call(.status, (), at: owner, within: .seconds(2))

@@ -13,7 +13,7 @@ import ApusTaskLedger
 /// room for that. The result is `{"added": [id, ...]}`.
 ///
 /// The tasks are a group if `group` names one, or if they are too many to be without: then it is called as this step is. Fewer are
-/// none, since the first group closes the way back to nodes of 1f272f2.
+/// none, since the first group closes the way back to nodes of Apus 1.1.
 struct ForEachHandler: TaskHandler {
     let taskType = "for_each"
 

@@ -107,6 +107,10 @@ public struct DurabilityMark: Hashable, Sendable {
 ///
 /// The files of this folder, and of those below it, are extensions: one for each concern.
 public struct TaskOwner: ~Copyable, Sendable {
+    /// Never read. An existential makes the compiler pass `self` by address, and its move-only checker then takes a fraction of the
+    /// time that it needs for a large value in registers: this saves 9 s of every build.
+    private let addressOnlyMarker: (any Sendable)? = nil
+
     /// What happens once an entry is committed.
     enum Action: Sendable {
         case accepted(request: UInt64)

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// What a task says that nodes of 1f272f2 cannot read. It is written only when the vocabulary of the view allows it.
+/// What a task says that nodes of Apus 1.1 cannot read. It is written only when the vocabulary of the view allows it.
 extension TaskSpec {
     /// A signal among the dependencies, as long as no task stands for it. No ledger has this.
     public struct Signal: Hashable, Sendable {
@@ -52,7 +52,7 @@ extension TaskSpec {
     /// Whether it has a field that `novelties` keeps.
     public var hasNovelties: Bool { novelties != nil }
 
-    /// Whether every member has to be newer than 1f272f2 for it.
+    /// Whether every member has to be newer than Apus 1.1 for it.
     public var needsNewWords: Bool {
         hasNovelties || isWait || type == Self.nestedType || plan?.pausesOnFailure == true
     }

@@ -88,7 +88,7 @@ public struct TaskSpec: Hashable, Sendable {
         var novelties = Aside<Novelties>()
     }
 
-    /// What nodes of 1f272f2 cannot read. Aside once more, since the libraries give every task a key.
+    /// What nodes of Apus 1.1 cannot read. Aside once more, since the libraries give every task a key.
     struct Novelties: Omissible {
         var unique: Uniqueness?
         var signals: [Signal] = []

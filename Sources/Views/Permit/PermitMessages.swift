@@ -31,7 +31,7 @@ public struct PermitReply: Hashable, Sendable {
     /// The voter's: one whose disk was wiped does not count.
     public var disk: StoreID
     public var verdict: PermitVerdict
-    /// The voter lets a newcomer go on with the ledger of another one (`View.successions`): those of commit 1f272f2 do not.
+    /// The voter lets a newcomer go on with the ledger of another one (`View.successions`): those of Apus 1.1 do not.
     public var knowsSuccessions: Bool
     /// What time it is there; nil: it does not tell.
     public var time: Timestamp?

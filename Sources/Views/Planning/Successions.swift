@@ -10,7 +10,7 @@ public import ApusPrimitives
 /// 2. The primary of the ledger that follows from the view (`successions`) makes it a learner, and has it listed.
 /// 3. The next view gives it the ledger, in a higher term, and names it as the founder.
 ///
-/// If the ledger is gone before that, or its primary, the next view gives the newcomer another one. Voters of commit 1f272f2 refuse
+/// If the ledger is gone before that, or its primary, the next view gives the newcomer another one. Voters of Apus 1.1 refuse
 /// that a founder changes: as long as there are any, newcomers get new ledgers.
 extension View {
     /// Who goes on with which ledger, once it has a copy. Ascending by ledger.

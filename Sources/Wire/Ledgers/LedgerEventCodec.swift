@@ -12,7 +12,7 @@ extension ByteWriter {
     public mutating func ledgerEntry(_ value: LedgerEntry) {
         place(value.place)
         ledgerEvent(value.event)
-        // A field of the entry, since readers of 1f272f2 skip those.
+        // A field of the entry, since readers of Apus 1.1 skip those.
         if case .workflowEnded(_, _, _, _, let steps) = value.event {
             field(1, steps, unless: 0) { $0.varint(UInt64($1)) }
         }

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-// Tasks as commit de97643 wrote them (`Format.first`): all fields, one after the other. Everything else of that version is
+// Tasks as Apus 1.0 wrote them (`Format.first`): all fields, one after the other. Everything else of that version is
 // read like the current one, but for the numbered fields, which it did not have.
 
 extension ByteReader {

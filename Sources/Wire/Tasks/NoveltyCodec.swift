@@ -1,7 +1,7 @@
 import ApusPrimitives
 public import ApusTaskLedger
 
-// Unique keys, waits and groups: what nodes of 1f272f2 cannot read. It is written only when the vocabulary of the view allows it.
+// Unique keys, waits and groups: what nodes of Apus 1.1 cannot read. It is written only when the vocabulary of the view allows it.
 // The fields of tasks are essential all the same: who skipped them would start a task too early, or twice.
 
 extension ByteWriter {

@@ -1,7 +1,7 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusPrimitives
 import Foundation
-import Synchronization
 import Testing
 
 @testable import ApusCommand
@@ -157,23 +157,32 @@ struct LocalCluster: Sendable {
         return registry
     }
 
-    /// Below the range from which the system takes ports for outgoing connections, and at random, so that two runs
-    /// side by side do not meet.
+    /// Free ports below the ephemeral range. No test process gets one of them again until this one exits, because the port of a
+    /// node that is killed, or has not started yet, only looks free.
     static func choosePorts(_ count: Int) throws -> [UInt16] {
-        try chosenPorts.withLock { chosen in
-            try (0..<count).map { _ in
-                let wished = UInt16.random(in: 12_000..<32_000)
-                guard let port = Ports.firstFree(from: wished, udp: true, except: chosen) else {
-                    throw HarnessError("no free port from \(wished) up")
-                }
-                chosen.insert(port)
-                return port
+        try (0..<count).map { _ in
+            for _ in 0..<1000 {
+                let port = UInt16.random(in: 12_000..<32_000)
+                if Ports.isFree(port, udp: true), reserve(port) { return port }
             }
+            throw HarnessError("no free port between 12000 and 32000")
         }
     }
 
-    /// No port is chosen twice in a run: that of a node which is killed, or has not started yet, only looks free.
-    private static let chosenPorts = Mutex<Set<UInt16>>([])
+    /// Binds an abstract Unix socket that is named after the port. The kernel releases the name when the process exits.
+    private static func reserve(_ port: UInt16) -> Bool {
+        let descriptor = socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        var address = sockaddr_un()
+        address.sun_family = sa_family_t(AF_UNIX)
+        withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: "\0apus-test-port-\(port)".utf8) }
+        let isBound = withUnsafePointer(to: &address) { pointer in
+            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                bind(descriptor, $0, socklen_t(MemoryLayout<sockaddr_un>.size)) == 0
+            }
+        }
+        if !isBound { close(descriptor) }
+        return isBound
+    }
 
     // MARK: Waiting
 

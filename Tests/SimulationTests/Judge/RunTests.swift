@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -9,7 +10,7 @@ struct RunTests {
         try SimulationRequest(seed: seed, settings: settings).run()
     }
 
-    @Test(arguments: [1, 2, 3] as [UInt64])
+    @Test(arguments: TestScale.sample([1, 2, 3] as [UInt64], every: 3))
     func aShortRunFindsNothingAndRepeatsItself(seed: UInt64) throws {
         // No delayed tasks: such a short run would end before they are due.
         let settings = ["seconds=60", "nodes=3", "load=60", "intensity=100", "brief=40", "delayed=0"]

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
@@ -91,7 +92,7 @@ final class Colony: @unchecked Sendable {
         )
     }
 
-    @Test(arguments: [1, 2, 3] as [UInt64])
+    @Test(arguments: TestScale.sample([1, 2, 3] as [UInt64], every: 3))
     func five_nodes_form_a_view_run_a_hundred_tasks_and_survive_a_crash(_ seed: UInt64) {
         let first = Self.run(seed)
         #expect(first.isWhole, "seed \(seed)")

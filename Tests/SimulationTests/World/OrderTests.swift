@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -83,7 +84,8 @@ import Testing
     }
 
     /// With 50 owners what a node knows of them is a quarter of a second old at most.
-    @Test func theOrderHoldsAmongFiftyOwnersOneOfThemSlow() throws {
+    @Test(.enabled(if: !TestScale.isQuick, "it runs in the second tier"))
+    func theOrderHoldsAmongFiftyOwnersOneOfThemSlow() throws {
         let colony = try Self.colony(57, nodes: 50)
         for node in 0..<50 { try Self.submit(colony, at: node, 8, key: "large") }
         for _ in 0..<5 { _ = try Self.lease(colony, at: 0) }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
@@ -11,7 +12,8 @@ import Testing
     /// Why a node took no tasks.
     private final class Told: @unchecked Sendable { var reasons: Set<String> = [] }
 
-    @Test(arguments: [1, 2, 3] as [UInt64]) func ledgersOfEarlierStartsDoNotPileUp(seed: UInt64) throws {
+    @Test(arguments: TestScale.sample([1, 2, 3] as [UInt64], every: 3))
+    func ledgersOfEarlierStartsDoNotPileUp(seed: UInt64) throws {
         var settings = WorldSettings(seed: seed, nodes: 3)
         settings.spareLedgers = 2
         let colony = Colony(settings)

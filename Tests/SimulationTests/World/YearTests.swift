@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
@@ -133,7 +134,8 @@ import Testing
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
     ]
 
-    @Test func what_is_kept_after_a_year_is_what_was_kept_after_the_first_day() {
+    @Test(.enabled(if: !TestScale.isQuick, "it runs in the second tier"))
+    func what_is_kept_after_a_year_is_what_was_kept_after_the_first_day() {
         let office = Office(Self.settings)
         office.world.run(for: .seconds(10))
         office.run(through: 0..<1)

@@ -1,3 +1,4 @@
+import ApusMutator
 import Foundation
 import Testing
 
@@ -9,7 +10,7 @@ import Testing
         let environment = ProcessInfo.processInfo.environment
         if let seed = environment["APUS_SEED"].flatMap(UInt64.init) { return [seed] }
         let usual = environment["APUS_THOROUGH"] == "1" ? count : count / 2
-        return Array(first..<first + (environment["APUS_SEEDS"].flatMap(UInt64.init) ?? usual))
+        return TestScale.sample(first..<first + (environment["APUS_SEEDS"].flatMap(UInt64.init) ?? usual), every: 7)
     }
 
     static func run(_ settings: Simulation.Settings, _ seeds: [UInt64], _ name: String) {

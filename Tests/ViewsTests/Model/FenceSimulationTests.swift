@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusViews
 import Foundation
@@ -27,7 +28,7 @@ import Testing
             #expect(violation == nil, "\(violation?.what ?? "")")
             return
         }
-        let count = Self.setting("APUS_SEEDS") ?? (Self.setting("APUS_THOROUGH") == 1 ? 50 : 20)
+        let count = Self.setting("APUS_SEEDS") ?? (Self.setting("APUS_THOROUGH") == 1 ? 50 : TestScale.isQuick ? 4 : 20)
         var terms = 0
         for seed in 1...count {
             let (violation, started) = Self.run(seed)

@@ -71,7 +71,7 @@ struct Backup: AsyncParsableCommand {
             }
             guard let after = last.after else { return last }
             path = "/api/export?after=\(after)"
-            if let rate { try await Task.sleep(until: began + .seconds(page.count { $0 == 0x0A }) / rate) }
+            if let rate { try await Task.sleep(until: began + .seconds(BackupText.lineCount(of: page)) / rate) }
         }
     }
 }

@@ -61,17 +61,13 @@ struct Apply: AsyncParsableCommand {
     @OptionGroup var client: ClientOptions
 
     func run() async throws {
-        func isOf(_ kinds: [String], _ line: ArraySlice<UInt8>) -> Bool {
-            kinds.contains { line.starts(with: "{\"kind\":\"\($0)\"".utf8) }
-        }
         // The node says what is wrong with a line of no known kind.
-        let lines = try BackupFile(file).parts.flatMap { part in
-            part.split(separator: 0x0A).filter {
-                !isOf(["key", "task", "workflow", "workflow_end", "more", "end"], $0)
-            }
+        let lines = try BackupFile(file).parts.flatMap {
+            BackupText.lines(of: $0, excluding: ["key", "task", "workflow", "workflow_end", "more", "end"])
         }
-        let report = try await send([lines.flatMap { $0 + [0x0A] }], [], to: client)
-        say("\(lines.count { !isOf(["backup"], $0) }) settings, \(report.settings) changed")
+        let body = lines.flatMap { $0 + [0x0A] }
+        let report = try await send([body], [], to: client)
+        say("\(BackupText.lines(of: body, excluding: ["backup"]).count) settings, \(report.settings) changed")
     }
 }
 

@@ -1,14 +1,18 @@
 import ArgumentParser
 import Foundation
 
-struct Up: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(
-        abstract: "Starts N nodes and a Redis on this machine, grows to N, or starts again what does not run.",
-        discussion: """
-            Without N: 3 nodes, or as many as were started here before. What runs is left alone, and so is every process \
-            and every Redis that was not started here. Ports, logs, settings and process ids are kept in .cluster (or \
-            APUS_HOME); so is the nodes' data: what a cluster had taken when it was stopped or killed goes on.
-            """)
+struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
+    static var configuration: CommandConfiguration {
+        CommandConfiguration(
+            commandName: "up",
+            abstract: "Starts N nodes and a Redis on this machine, grows to N, or starts again what does not run.",
+            discussion: """
+                Without N: 3 nodes, or as many as were started here before. What runs is left alone, and so is every process \
+                and every Redis that was not started here. Ports, logs, settings and process ids are kept in .cluster (or \
+                APUS_HOME); so is the nodes' data: what a cluster had taken when it was stopped or killed goes on. \
+                If redis-server is not installed, the nodes run without Redis.
+                """)
+    }
 
     @Argument(help: "How many nodes (1...64).")
     var count: Int?
@@ -44,9 +48,9 @@ struct Up: AsyncParsableCommand {
     var isPrivate = false
 
     /// How many nodes one machine is asked to run.
-    private static let countRange = 1...64
-    private static let readyLimit = Duration.seconds(60)
-    private static let healthLimit = Duration.seconds(5)
+    private static var countRange: ClosedRange<Int> { 1...64 }
+    private static var readyLimit: Duration { .seconds(60) }
+    private static var healthLimit: Duration { .seconds(5) }
 
     /// Nil: nothing is said.
     private var portChoice: PortChoice? {
@@ -67,10 +71,10 @@ struct Up: AsyncParsableCommand {
                 .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .outbound: outbound,
             ]
             let flags = said.compactMapValues { $0 }
-            do throws(SettingsError) {
-                _ = try NodeSettings(SettingSources(flags: flags), processors: 1)
+            do {
+                try Validator.validate(flags)
             } catch {
-                throw CommandFailure(error.description)
+                throw CommandFailure("\(error)")
             }
             return Dictionary(uniqueKeysWithValues: flags.map { ($0.key.key, $0.value) })
         }

@@ -77,7 +77,7 @@ struct LedgerHistory {
     let id: LedgerID
     /// The entries about errands, for `ErrandChecker`.
     private(set) var errands: [ErrandEntry] = []
-    /// The first entry that 1f272f2 cannot read.
+    /// The first entry that Apus 1.1 cannot read.
     private(set) var firstNovelty: Place?
     /// By sequence number, from `first` on.
     private var entries: [Entry] = []

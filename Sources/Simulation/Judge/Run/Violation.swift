@@ -108,7 +108,7 @@ package enum Property: String, CaseIterable, Sendable {
         case .payloadLost: "a request with a unique key is in no task, or in two, or its task starts without it"
         case .falseSignal: "a task that waits for a client starts, or has another end than was given or told"
         case .retryUsed: "a task fails for good though it has retries left: a pause was counted"
-        case .unreadable: "an entry that 1f272f2 cannot read is committed before a view has raised the vocabulary"
+        case .unreadable: "an entry that Apus 1.1 cannot read is committed before a view has raised the vocabulary"
         case .firedTwice: "a time of a schedule has two tasks"
         case .notFired: "a schedule has not fired though all is well"
         case .neverAnswered: "a client still waits for its answer"

@@ -1,0 +1,70 @@
+import ApusAPIModel
+public import ApusPrimitives
+public import ApusService
+public import ApusViews
+
+/// Answer of `GET /api/apps/{app}`: what the code of an app has said last.
+public struct AppDocument: Sendable, JSONWritable {
+    private let app: AppSettings
+
+    public init(_ app: AppSettings) { self.app = app }
+
+    private enum CodingKeys: String, CodingKey { case name, types, queues, schedules }
+
+    public func write(to json: inout JSONWriter) {
+        json.object(CodingKeys.self) { object in
+            object.put(.name, app.name)
+            object.put(.types) { json in json.object(app.types.map { (key: $0.name, value: RawJSON($0.defaults)) }) }
+            object.put(.queues) { json in
+                json.object(
+                    app.queues.map { queue in
+                        var settings = QueueSettings(name: queue.name)
+                        for field in queue.fields { settings.set(field) }
+                        return (key: queue.name, value: QueueSettingsDocument(settings))
+                    })
+            }
+            object.put(.schedules, app.schedules.map(\.name))
+        }
+    }
+}
+
+/// Answer of `GET /api/apps`.
+public struct AppsDocument: Sendable, JSONWritable {
+    private let apps: [AppSettings]
+
+    public init(_ apps: [AppSettings]) { self.apps = apps }
+
+    private enum CodingKeys: String, CodingKey { case apps }
+
+    public func write(to json: inout JSONWriter) {
+        json.object(CodingKeys.self) { $0.put(.apps, apps.map(AppDocument.init)) }
+    }
+}
+
+/// Answer of `PUT` and `DELETE /api/apps/{app}`: what has changed, or would.
+public struct AppReportDocument: Sendable, JSONWritable {
+    private let report: AppReport
+    private let isTrial: Bool
+
+    public init(_ report: AppReport, isTrial: Bool) {
+        self.report = report
+        self.isTrial = isTrial
+    }
+
+    private enum CodingKeys: String, CodingKey {
+        case name, added, changed, removed, kept, overridden
+        case isTrial = "dry_run"
+    }
+
+    public func write(to json: inout JSONWriter) {
+        json.object(CodingKeys.self) { object in
+            object.put(.name, report.name)
+            object.put(.isTrial, isTrial)
+            object.put(.added, report.added)
+            object.put(.changed, report.changed)
+            object.put(.removed, report.removed)
+            object.put(.kept, report.kept)
+            object.put(.overridden, report.overridden)
+        }
+    }
+}

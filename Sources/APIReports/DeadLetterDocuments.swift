@@ -1,0 +1,61 @@
+public import ApusAPIModel
+public import ApusPrimitives
+public import ApusService
+
+/// Answer of `POST /api/dead-letters/retry` and `/purge`.
+public struct DeadLetterChangeDocument: EncodedDocument {
+    /// `retried` or `purged`: what was done to them.
+    public var action: String
+    public var count: Int
+    /// Others that fit the filter, for which there is no room now.
+    public var left: Int
+    /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
+    public var missing: [String]
+    /// Of the ids that were given: no dead letters, or not to be reached now. Nil: of a version without it.
+    public var skipped: [TaskID]?
+    /// Of a retry by a filter: what to ask for its outcome with.
+    public var id: String?
+
+    public init(_ outcome: DeadLetterChangeOutcome, isPurge: Bool) {
+        action = isPurge ? "purged" : "retried"
+        count = outcome.done
+        left = outcome.left
+        missing = outcome.missing.map(\.rawValue)
+        skipped = []
+        id = outcome.retry?.description
+    }
+}
+
+/// The dead letters of a node, or of the cluster.
+public struct LettersDocument: EncodedDocument {
+    public var count: UInt64
+    /// About how many bytes they take.
+    public var bytes: UInt64
+    /// When the oldest one failed.
+    public var oldest: Timestamp?
+    /// Given up since their nodes' processes began, since there were too many, or they were too old.
+    public var dropped: UInt64
+
+    init(_ letters: NodeStatus.Letters) {
+        count = letters.count
+        bytes = letters.bytes
+        oldest = letters.oldest
+        dropped = letters.dropped
+    }
+}
+
+/// What has ended and is kept in the ledgers of the nodes, but for dead letters.
+public struct OutcomesDocument: EncodedDocument {
+    public var count: UInt64
+    /// About how many bytes they take.
+    public var bytes: UInt64
+    /// Given up before their `result_ttl` since there were too many, though no registry has them, since their nodes'
+    /// processes began.
+    public var cut: UInt64
+
+    init(_ retention: NodeStatus.Retention) {
+        count = retention.outcomes
+        bytes = retention.outcomeBytes
+        cut = retention.cut
+    }
+}

@@ -1,0 +1,88 @@
+public import ApusAPIModel
+public import ApusPrimitives
+public import ApusViews
+
+/// A token, without its secret.
+public struct TokenDocument: EncodedDocument {
+    public var name: String
+    public var scopes: [String]
+    /// None: all.
+    public var queues: [String]
+    public var types: [String]
+    public var rate: UInt32?
+    public var createdAt: Timestamp
+    public var expiresAt: Timestamp?
+
+    public init(_ token: TokenSettings) {
+        name = token.name
+        scopes = token.scopes.names
+        queues = token.queues
+        types = token.types
+        rate = token.rate
+        createdAt = token.createdAt
+        expiresAt = token.expiresAt
+    }
+
+    private enum CodingKeys: String, CodingKey {
+        case name, scopes, queues, types, rate
+        case createdAt = "created_at"
+        case expiresAt = "expires_at"
+    }
+}
+
+/// Answer of `POST /api/tokens/{name}`: the only one that has the secret.
+public struct NewTokenDocument: EncodedDocument {
+    public var token: String
+    public var settings: TokenDocument
+
+    public init(_ token: String, _ settings: TokenSettings) {
+        self.token = token
+        self.settings = TokenDocument(settings)
+    }
+}
+
+/// Answer of `GET /api/tokens`.
+public struct TokensDocument: EncodedDocument {
+    public var required: Bool
+    public var tokens: [TokenDocument]
+
+    public init(_ settings: ClusterSettings) {
+        required = settings.requiresTokens
+        tokens = settings.tokens.map(TokenDocument.init)
+    }
+}
+
+/// Answer of `GET /api/access`: whom it would keep out to require tokens.
+public struct AccessDocument: EncodedDocument {
+    public var required: Bool
+    public var withoutToken: [String]
+    public var missing: [String]
+
+    public init(required: Bool, withoutToken: [String], missing: [String]) {
+        self.required = required
+        self.withoutToken = withoutToken
+        self.missing = missing
+    }
+
+    private enum CodingKeys: String, CodingKey {
+        case required, missing
+        case withoutToken = "without_token"
+    }
+}
+
+/// Answer of `GET /api/whoami`.
+public struct CallerDocument: EncodedDocument {
+    /// Nil: no token was sent, and none is needed.
+    public var name: String?
+    /// With those that they include.
+    public var scopes: [String]
+    public var queues: [String]
+    public var types: [String]
+
+    public init(_ token: TokenSettings?) {
+        name = token?.name
+        scopes = (token?.scopes.implied ?? .all).names
+        queues = token?.queues ?? []
+        types = token?.types ?? []
+    }
+}

@@ -1,0 +1,70 @@
+public import ApusAPIModel
+public import ApusPrimitives
+public import ApusService
+
+/// A worker, as `GET /api/workers` tells it.
+public struct WorkerDocument: EncodedDocument {
+    public struct Run: EncodedDocument {
+        public var taskID: TaskID
+        public var taskType: String
+        public var since: Timestamp
+
+        enum CodingKeys: String, CodingKey {
+            case taskID = "task_id"
+            case taskType = "task_type"
+            case since
+        }
+    }
+
+    public var name: String
+    /// `alive`, `stopping` or `silent`.
+    public var state: String
+    public var host: String?
+    public var process: UInt32?
+    public var app: String?
+    public var library: String?
+    public var taskTypes: [String]
+    /// None: all.
+    public var queues: [String]
+    /// Nil: not known.
+    public var slots: Int?
+    public var busy: Int
+    public var stuck: Int
+    /// Several processes ask under its name.
+    public var isShared: Bool
+    /// Some of what it has, the oldest first.
+    public var running: [Run]
+    /// Where it asked last; nil: only owners of its tasks know it.
+    public var node: String?
+    /// Seconds since it was heard of.
+    public var silence: Double?
+
+    enum CodingKeys: String, CodingKey {
+        case name, state, host
+        case process = "pid"
+        case app, library
+        case taskTypes = "task_types"
+        case queues, slots, busy, stuck
+        case isShared = "shared_name"
+        case running, node
+        case silence = "last_heard_age_seconds"
+    }
+
+    public init(_ worker: WorkerSummary) {
+        name = worker.name.rawValue
+        state = worker.state.rawValue
+        host = worker.card.host
+        process = worker.card.process
+        app = worker.card.app
+        library = worker.card.library
+        taskTypes = worker.taskTypes
+        queues = worker.queues
+        slots = worker.slots
+        busy = worker.busy
+        stuck = Int(worker.card.stuck ?? 0)
+        isShared = worker.isShared
+        running = worker.runs.map { Run(taskID: $0.task, taskType: $0.taskType, since: $0.since) }
+        node = worker.node?.rawValue
+        silence = worker.silence.map { Double($0.milliseconds) / 1000 }
+    }
+}

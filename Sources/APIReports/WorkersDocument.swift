@@ -1,0 +1,70 @@
+public import ApusAPIModel
+public import ApusPrimitives
+public import ApusService
+
+/// Answer of `GET /api/workers`: every slot of every node, and the workers of users.
+public struct WorkersDocument: EncodedDocument {
+    public struct Node: EncodedDocument {
+        public var node: String
+        /// False: the node did not answer, so `slots` is empty.
+        public var isReachable: Bool
+        public var taskTypes: [String]
+        public var slots: [Slot]
+
+        enum CodingKeys: String, CodingKey {
+            case node
+            case isReachable = "reachable"
+            case taskTypes = "task_types"
+            case slots
+        }
+    }
+
+    public struct Slot: EncodedDocument {
+        public var slot: Int
+        public var isBusy: Bool
+        /// Of what it runs; nil if it is free.
+        public var taskID: TaskID?
+        public var taskType: String?
+        public var queue: String?
+        public var owner: String?
+        public var since: Timestamp?
+
+        enum CodingKeys: String, CodingKey {
+            case slot
+            case isBusy = "busy"
+            case taskID = "task_id"
+            case taskType = "task_type"
+            case queue, owner, since
+        }
+    }
+
+    /// Slots of the nodes that answered.
+    public var slots: Int
+    public var busy: Int
+    public var nodes: [Node]
+    /// Nil: the node is of an earlier version.
+    public var workers: [WorkerDocument]?
+
+    public init(_ workforce: Workforce) {
+        workers = workforce.workers.map(WorkerDocument.init)
+        nodes = workforce.nodes.map { node in
+            Node(
+                node: node.node.rawValue, isReachable: node.isReachable, taskTypes: node.taskTypes,
+                slots: node.slots.map(Slot.init))
+        }
+        slots = nodes.reduce(0) { $0 + $1.slots.count }
+        busy = nodes.reduce(0) { $0 + $1.slots.count(where: \.isBusy) }
+    }
+}
+
+extension WorkersDocument.Slot {
+    init(_ slot: NodeWorkers.Slot) {
+        self.slot = slot.index
+        isBusy = slot.task != nil
+        taskID = slot.task
+        taskType = slot.taskType
+        queue = slot.queue
+        owner = slot.owner?.rawValue
+        since = slot.since
+    }
+}

@@ -1,0 +1,7 @@
+import Glibc
+
+/// Whether `host` is an IPv4 or IPv6 address in digits.
+package func isNumericHost(_ host: String) -> Bool {
+    var buffer = in6_addr()
+    return inet_pton(AF_INET, host, &buffer) == 1 || inet_pton(AF_INET6, host, &buffer) == 1
+}

@@ -1,0 +1,61 @@
+import ApusCommand
+import ApusHTTPAPI
+import ApusNodeCore
+import ApusTaskHandlers
+import Glibc
+import Logging
+
+/// A node and the servers for its clients: from the start until the process is told to end, or the node cannot go on.
+///
+/// Only who is told to leave, by a signal or by a client, hands over what it has. A node that cannot go on (its journal
+/// has failed, its name is taken) is not to be trusted with that: its process ends at once, as if it had been killed, and
+/// the others take over.
+struct NodeLife {
+    let node: Node
+    let servers: [APIServer]
+    let endpoints: EndpointWorker
+    let logger: Logger
+    let format: LogFormat
+
+    /// How long a node that leaves waits for what runs and for its ledgers to be taken over. Below the 30 s after which `down`
+    /// and most supervisors kill.
+    private static let leavePatience = Duration.seconds(25)
+
+    func run() async throws {
+        // A node whose clients cannot reach it would join for nothing.
+        try await node.start { for server in servers { _ = try await server.start() } }
+        let listener = Task { await leaveOnSignal() }
+        defer { listener.cancel() }
+        let posting = Task { await endpoints.run() }
+        _ = await node.failure()
+        // While it hands over what it owns HTTP still answers: it says that it drains.
+        posting.cancel()
+        if node.breakdown == nil {
+            await node.leave(within: Self.leavePatience)
+            await posting.value
+        }
+        if let reason = node.breakdown {
+            // Not even in good order: a disk that hangs, or a client that waits, must not keep a process alive that others
+            // count on to be gone.
+            logger.critical("this node cannot go on", metadata: ["reason": "\(reason)"])
+            // Either gives the log a second at most.
+            if format == .text { complain("\(node.name) stops: \(reason)") } else { StandardError.shared.finish() }
+            _exit(1)
+        }
+        for server in servers { await server.shutdown() }
+        await node.stop()
+    }
+
+    /// The first SIGTERM or SIGINT makes the node leave in good order; the second ends the process at once, with the exit
+    /// code that a shell shows for it.
+    private func leaveOnSignal() async {
+        var isLeaving = false
+        for await number in terminationSignals() {
+            if isLeaving { _exit(128 + number) }
+            isLeaving = true
+            logger.info(
+                "\(number == SIGTERM ? "SIGTERM" : "SIGINT"): leaving; a second signal ends the process at once")
+            node.stopWaiting()
+        }
+    }
+}

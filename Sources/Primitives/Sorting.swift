@@ -1,0 +1,33 @@
+// These declarations shadow the standard library's `sort` and `sorted` in every target that imports this one.
+//
+// The optimizer specializes the standard library's merge sort for each element type and comparison, and those copies took a tenth
+// of a release build. Here the merge sort is compiled once, for offsets. The order is the same, and the sort is stable.
+
+extension Sequence {
+    @inlinable package func sorted(by precedes: (Element, Element) throws -> Bool) rethrows -> [Element] {
+        let elements = Array(self)
+        if elements.count < 2 { return elements }
+        return try sortedOffsets(count: elements.count) { try precedes(elements[$0], elements[$1]) }.map {
+            elements[$0]
+        }
+    }
+
+    @inlinable package func sorted() -> [Element] where Element: Comparable { sorted(by: <) }
+}
+
+extension Array {
+    @inlinable package mutating func sort(by precedes: (Element, Element) throws -> Bool) rethrows {
+        self = try sorted(by: precedes)
+    }
+
+    @inlinable package mutating func sort() where Element: Comparable { self = sorted(by: <) }
+}
+
+/// The offsets `0..<count` in sorted order. Callers must not inline or specialize it.
+@usableFromInline @inline(never) @_semantics("optimize.no.crossmodule")
+func sortedOffsets(count: Int, by precedes: (Int, Int) throws -> Bool) rethrows -> [Int] {
+    // Not an `Array`, whose `sort` is the one above.
+    var offsets = ContiguousArray(0..<count)
+    try offsets.sort(by: precedes)
+    return Array(offsets)
+}

@@ -1,0 +1,60 @@
+"""`apus up` on a machine without redis-server, as after `pip install` of the apus-server wheel."""
+
+import json
+import os
+import subprocess
+
+import pytest
+from conftest import BINARY, until
+
+
+@pytest.fixture
+def apus(tmp_path):
+    """Runs a command of the CLI. redis-server is in its PATH only with `redis=True`."""
+
+    def run(*arguments, redis=False, code=0):
+        environment = {"APUS_HOME": str(tmp_path / "cluster"), "PATH": os.environ["PATH"] if redis else str(tmp_path)}
+        done = subprocess.run([BINARY, *arguments], env=environment, capture_output=True, text=True, timeout=120, check=False)
+        assert code in (None, done.returncode), f"{arguments}: {done.stdout}{done.stderr}"
+        return done.stdout + done.stderr
+
+    yield run
+    run("down", "--wipe")
+
+
+def wait_until_healthy(apus, nodes):
+    return until(lambda: f"healthy, {nodes} of {nodes} nodes alive" in (status := apus("status", code=None)) and status, "healthy", 60)
+
+
+def result_of(apus, id):
+    return json.loads(apus("get", id, "--wait", "--json"))["result"]
+
+
+def test_tasks_survive_a_kill_and_a_restart(apus):
+    assert "running without Redis (redis-server is not installed)" in apus("up", "3", "--ports", "auto")
+    assert "results: kept by the nodes" in wait_until_healthy(apus, 3)
+    ids = [apus("submit", "echo", str(number))[:36] for number in range(6)]
+
+    # node-1 is the seed that bootstrapped the cluster. It must rejoin, and not bootstrap a second one.
+    apus("kill", "1")
+    assert "result    7" in apus("submit", "echo", "7", "--wait")
+    # A Redis that is installed later must not serve only the node that restarts.
+    assert "running without Redis (`apus down` and `apus up` add it)" in apus("restart", "1", redis=True)
+    assert "results: kept by the nodes" in wait_until_healthy(apus, 3)
+    assert [result_of(apus, id) for id in ids] == list(range(6))
+
+
+def test_a_private_cluster_grows_and_gets_redis_later(apus):
+    apus("up", "1", "--private", "--ports", "auto")
+    id = apus("submit", "echo", "1", "--wait")[:36]
+    apus("up", "2", "--ports", "auto")
+    wait_until_healthy(apus, 2)
+    apus("down")
+
+    assert "Redis started" in apus("up", redis=True)
+    until(lambda: "results: in Redis" in wait_until_healthy(apus, 2), "the nodes use Redis")
+    assert result_of(apus, id) == 1
+    apus("down")
+
+    # Without its Redis the cluster would silently lack the results that are stored there.
+    assert "stores its results in Redis, but redis-server is not in PATH" in apus("up", code=1)
