@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import importlib
+import importlib.util
 import os
 import pathlib
 import shutil
@@ -22,10 +24,13 @@ _TRIES = 5
 
 
 def program() -> str:
-    """The program `apus`: that of APUS_PROGRAM, on the PATH, or of the checkout that this file is in."""
+    """The path of the `apus` executable: from APUS_PROGRAM, the `apus-server` package, PATH, or the checkout that contains this file."""
     named = os.environ.get("APUS_PROGRAM")
     if named:
         return named
+    # The package comes before PATH, which does not include a virtual environment that is not activated.
+    if importlib.util.find_spec("apus_server"):
+        return str(importlib.import_module("apus_server").executable())
     found = shutil.which("apus")
     if found:
         return found
@@ -33,7 +38,7 @@ def program() -> str:
         builds = [path for build in _BUILDS if (path := folder / build).exists()]
         if builds:
             return str(max(builds, key=lambda path: path.stat().st_mtime))
-    raise FileNotFoundError("there is no program `apus` on the PATH: install it, or name it in the environment variable APUS_PROGRAM")
+    raise FileNotFoundError("the `apus` executable was not found: install the `apus-server` wheel, add it to PATH, or set APUS_PROGRAM")
 
 
 @contextlib.contextmanager

@@ -1,0 +1,5 @@
+"""`python -m apus_server ARGUMENTS` is the same as `apus ARGUMENTS`."""
+
+from apus_server import main
+
+main()
