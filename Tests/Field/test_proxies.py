@@ -14,7 +14,7 @@ from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
 NAMES = ("nginx", "haproxy", "varnish", "tls", "plain-nginx", "plain-haproxy", "plain-varnish")
-pytestmark = pytest.mark.skipif(bool(proxies.missing()), reason=f"scripts/setup --tests installs {', '.join(proxies.missing())}")
+pytestmark = pytest.mark.skipif(bool(proxies.missing()), reason=f"scripts/setup --all-tests installs {', '.join(proxies.missing())}")
 
 
 @pytest.fixture(scope="module")
