@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 # Their values are made, sent, and gone; or they run in no node.
-OTHERS = {"APIModel", "Apus", "ApusTesting", "Command", "Program", "Service", "Simulate", "Simulation", "Wire"}
+OTHERS = {"APIModel", "APIReports", "Apus", "ApusTesting", "Command", "NodeCommand", "Program", "Service", "Simulate", "Simulation", "Wire"}
 TYPE = re.compile(r'^[^"/]*\b(struct|class|actor|enum) \w')
 COMPUTED = re.compile(r"^[^=]*(\{ .*\}|\{)$")
 TABLE = re.compile(r"\b(var \w+|let \w+ = Mutex<).*(\[\[?[A-Z][\w.]*\]?: |\bSet<|\bSortedChunks<)")

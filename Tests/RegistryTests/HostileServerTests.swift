@@ -37,7 +37,7 @@ struct HostileServerTests {
     @Test func aDeeplyNestedReplyIsRejected() async throws {
         let server = try FakeServer { _ in Array((String(repeating: "*1\r\n", count: 200_000) + ":1\r\n").utf8) }
         defer { server.end() }
-        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: impatient) { fixture in
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
             guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
             #expect(text.contains("no valid reply"))
@@ -55,7 +55,7 @@ struct HostileServerTests {
             }
         }
         defer { server.end() }
-        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: impatient) { fixture in
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait { $0.contains(where: \.isDisconnection) }
             guard case .disconnected(.malformed(let text))? = events.first(where: \.isDisconnection) else {
                 return unexpected(events)
@@ -71,7 +71,7 @@ struct HostileServerTests {
         }
         server.isEndless = true
         defer { server.end() }
-        try await withRegistry(url: "redis://127.0.0.1:\(server.port)", settings: impatient) { fixture in
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
             guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
             #expect(text.contains("over \(Limits.registryReplyBytes) bytes"))

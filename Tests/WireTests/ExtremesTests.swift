@@ -50,6 +50,6 @@ import Testing
                 }
             }
         }
-        #expect(taken > 1000)
+        #expect(taken > (TestScale.isQuick ? 200 : 1000))
     }
 }

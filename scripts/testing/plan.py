@@ -33,7 +33,7 @@ AUTO_PORTS = {
     "test_proxies", "Browser",
 }
 #: Prefixes of the names of the steps that take longest.
-LONGEST = ("SimulationTests", "TaskLedgerTests", "TaskHandlersTests", "ProcessTests/Restart")
+LONGEST = ("SimulationTests", "TaskLedgerTests", "TaskHandlersTests", "ProcessTests/Restart", "ProcessTests/Conformance", "packages")
 
 
 @dataclasses.dataclass
@@ -106,9 +106,8 @@ class Plan:
     def _unit_step(self, name: str, target: str, selection: str, is_quick: bool) -> Step:
         step = self._swift_step(name, selection, Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE)
         step.environment["APUS_QUICK"] = str(int(is_quick))
-        if step.load is Load.COMPUTE:
-            # Targets already run in parallel, and the duration of a test is only meaningful if it runs alone in its process.
-            step.command.append("--no-parallel")
+        # Targets already run in parallel. In one process, tests that compute would hold the threads that others' timers need.
+        step.command.append("--no-parallel")
         return step
 
     def _swift_step(self, name: str, prefix: str, load: Load) -> Step:

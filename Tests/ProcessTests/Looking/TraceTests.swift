@@ -39,6 +39,8 @@ extension ProcessTests {
                     """
                 ).id
                 try await cluster.await("it runs") { try !cluster.runs().isEmpty }
+                // An interruption is counted only if the owner knows that the attempt had started.
+                try await cluster.await("the owner knows of the start") { try await owner.task(id).startedAt != nil }
                 let first = try #require(try cluster.runs().first).node
                 #expect((first == owner.name) == ownerDies)
                 let victim = try #require(cluster.nodes.first { $0.name == first })
