@@ -45,8 +45,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--sanitize", choices=["thread", "address"], help="the unit tests, or with --processes those tests, in a build with "
                         "this sanitizer. Only EventLoop and Registry are clean under `thread`, which cannot see the standard library's Mutex")
     parser.add_argument("--release", action="store_true", help="real processes run the release build of ./cluster")
-    parser.add_argument("--jobs", type=int, metavar="N", help="how many steps that mostly wait run at a time (the number of cores, "
-                        "and one more for the first tier alone)")
+    parser.add_argument("--jobs", type=int, metavar="N", help="how many steps that mostly wait run at a time (two for each core, "
+                        "or one with the second tier)")
     options = parser.parse_args()
     if any(number is not None and number < 1 for number in (options.jobs, options.seeds)):
         parser.error("--jobs and --seeds must be at least 1")
@@ -126,7 +126,7 @@ def main() -> int:
         return 1
 
     # The clusters of the second tier are under more load, and its builds and simulations use whatever they leave of the cores.
-    runner = Runner(tests.scratch / "test-logs", options.jobs or (CORES if needs_all_tools else CORES + 1))
+    runner = Runner(tests.scratch / "test-logs", options.jobs or (CORES if needs_all_tools else 2 * CORES))
     preparation = [plan.release_build()] if options.release else []
     if groups != {"simulation"}:
         preparation += [tests.build(target), plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else []))]
