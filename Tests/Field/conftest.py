@@ -2,7 +2,7 @@
 
     APUS_TEST_BINARY=.build/debug/apus python3 -m pytest Tests/Field -m "not long"
 
-`scripts/test` runs those that are quick, `scripts/test --field` all of them. It takes root, since each machine is a network namespace.
+`scripts/test --all` runs the quick tests, and `scripts/test --field` all of them. They need root, since each machine is a network namespace.
 """
 
 import os
