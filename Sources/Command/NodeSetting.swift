@@ -44,8 +44,8 @@ package enum NodeSetting: String, CaseIterable, Sendable {
 
     package static let environmentPrefix = "APUS_"
 
-    /// Variables with the prefix that are no settings of a node: the folder of a local cluster, the address that the
-    /// client verbs ask, their token, and how the program is called.
+    /// Environment variables that have the prefix but are not node settings: the local cluster's directory, the URL and
+    /// token of client commands, and the command name shown in hints.
     package static let otherEnvironmentNames: Set<String> = ["APUS_HOME", "APUS_URL", "APUS_TOKEN", "APUS_CALLED_AS"]
 
     package init?(environmentName: String) {

@@ -9,7 +9,7 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             discussion: """
                 Without N: 3 nodes, or as many as were started here before. What runs is left alone, and so is every process \
                 and every Redis that was not started here. Ports, logs, settings and process ids are kept in .cluster (or \
-                APUS_HOME); so is the nodes' data: what a cluster had taken when it was stopped or killed goes on. \
+                APUS_HOME), along with the nodes' data, so unfinished tasks resume after a stop or a kill. \
                 If redis-server is not installed, the nodes run without Redis.
                 """)
     }
