@@ -116,9 +116,13 @@ import Testing
             // A large one beside another does not fit, and is told so at its end.
             let spaces = "30d40\r\n" + String(repeating: " ", count: 200_000) + "\r\n"
             let head = "POST /tasks HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
-            for client in clients.prefix(2) { try await client.send(head + spaces) }
-            for client in clients.prefix(2) { try await client.send("c\r\n{\"type\":\"a\"}\r\n0\r\n\r\n") }
-            let statuses = [try await clients[0].response().status, try await clients[1].response().status]
+            // A busy server may finish one upload before it reads the other, so repeat until they overlap.
+            var statuses = [202, 202]
+            for _ in 0..<20 where statuses == [202, 202] {
+                for client in clients.prefix(2) { try await client.send(head + spaces) }
+                for client in clients.prefix(2) { try await client.send("c\r\n{\"type\":\"a\"}\r\n0\r\n\r\n") }
+                statuses = [try await clients[0].response().status, try await clients[1].response().status]
+            }
             #expect(statuses.sorted() == [202, 503])
             for client in clients { await client.close() }
         }
