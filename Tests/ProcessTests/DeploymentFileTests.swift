@@ -51,6 +51,16 @@ extension ProcessTests {
             try await supervisor.end()
         }
 
+        @Test func theServiceReloadsAndSurvivesTheOOMKillOfATask() throws {
+            let unit = try Self.text("packaging/apus.service").split(separator: "\n")
+            #expect(unit.contains("ExecReload=/bin/kill -HUP $MAINPID") && unit.contains("OOMPolicy=continue"))
+            let dependencies = try Self.text("packaging/control").split(separator: "\n").first {
+                $0.hasPrefix("Depends:")
+            }
+            // For `/bin/kill`, and for the time zones of schedules.
+            #expect(dependencies?.contains("procps") == true && dependencies?.contains("tzdata") == true)
+        }
+
         /// A node answers nothing until it has read its journal. Only a startup probe keeps the kubelet from ending it then.
         @Test func theProbesOfKubernetesLeaveTimeForALongStart() async throws {
             let lines = try Self.text("deploy/kubernetes.yaml").split(separator: "\n")
