@@ -47,15 +47,21 @@ class Authority:
         (folder / "index").touch()
         self.openssl("req", "-x509", *EC, "-nodes", "-days", "2", "-subj", "/CN=root", "-addext", "keyUsage=critical,keyCertSign",
                      "-keyout", "root.key", "-out", "root.pem")
-        self.sign("signer", "root", EC, ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"], -1, 2)
+        self.sign("signer", "root", EC, ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"], -1, 365)
+
+    def intermediate(self, begins, ends):
+        """Another certificate for the same signer, in PEM."""
+        self.sign("other", "root", ["-key", "signer.key"], ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"],
+                  begins, ends, subject="signer")
+        return (self.folder / "other.pem").read_text()
 
     def openssl(self, *arguments):
         subprocess.run(["openssl", *arguments], cwd=self.folder, check=True, capture_output=True)
 
-    def sign(self, name, signer, kind, extensions, begins, ends):
+    def sign(self, name, signer, kind, extensions, begins, ends, subject=None):
         now = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0)
         first, last = (now + datetime.timedelta(days=days) for days in (begins, ends))
-        self.openssl("req", "-new", *kind, "-nodes", "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", "request",
+        self.openssl("req", "-new", *kind, "-nodes", "-subj", f"/CN={subject or name}", "-keyout", f"{name}.key", "-out", "request",
                      *(word for extension in extensions for word in ("-addext", extension)))
         self.openssl("ca", "-batch", "-notext", "-config", "settings", "-cert", f"{signer}.pem", "-keyfile", f"{signer}.key", "-in", "request",
                      "-out", f"{name}.pem", "-startdate", f"{first:%Y%m%d%H%M%SZ}", "-enddate", f"{last:%Y%m%d%H%M%SZ}")

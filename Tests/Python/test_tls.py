@@ -259,6 +259,25 @@ def test_the_end_of_a_certificate_is_told_in_time(serve, authority, tmp_path):
         assert node.metric('apus_concerns{kind="certificate"}') == is_told
 
 
+def test_the_dates_of_intermediate_certificates_count(serve, authority, tmp_path):
+    pair = authority.pair()
+    node = serve(pair)
+    leaf, expired = ssl.DER_cert_to_PEM_cert(pair.der), authority.intermediate(-2, -1)
+
+    def renew(*chain):
+        (tmp_path / "live/certificate").write_text("".join(chain))
+        node.process.send_signal(signal.SIGHUP)
+
+    renew(leaf, expired)
+    node.warns("the intermediate certificate /CN=signer in the file has ended")
+    renew(leaf, authority.intermediate(-1, 2))
+    node.warns("the intermediate certificate /CN=signer of node-0 ends at")
+    assert node.metric("apus_certificate_end_timestamp_seconds") < time.time() + 3 * 86_400
+    # Clients pick the valid one of two, and ignore the root, which expires in two days.
+    renew(leaf, expired, authority.intermediate(-1, 365), authority.root.read_text())
+    until(lambda: "certificate" not in node.warnings, "the warning ends")
+
+
 def test_a_node_starts_only_with_a_pair(start, authority, tmp_path):
     pair = authority.pair()
     authority.openssl("pkey", "-in", pair.key, "-aes128", "-passout", "pass:word", "-out", tmp_path / "locked")

@@ -1,33 +1,38 @@
 public import ApusPrimitives
+public import ApusSealing
 
 /// How it stands with the certificate that a node shows to its clients.
 public struct CertificateState: Sendable {
-    public var begins: Timestamp
-    public var ends: Timestamp
+    /// The node's own certificate, followed by its intermediate certificates.
+    private let chain: [CertificateValidity]
     /// Why what is in the files now was not taken.
-    public var refusal: String?
+    private let refusal: String?
 
-    public init(begins: Timestamp, ends: Timestamp, refusal: String?) {
-        self.begins = begins
-        self.ends = ends
+    public init(_ certificate: ServerCertificate, refusal: String? = nil) {
+        chain = certificate.chain
         self.refusal = refusal
     }
 
+    /// When the first certificate of the chain expires.
+    public var ends: Timestamp { chain.reduce(chain[0].ends) { min($0, $1.ends) } }
+
     func complaints(of node: NodeName, at now: Timestamp) -> [String] {
         let renew = "put a new one into the files of --http-certificate and --http-certificate-key"
-        // Programs that renew do it when a third is left, also of certificates that last for a day.
-        let warning = min(Limits.certificateWarning, (ends - begins) / 4)
-        let dates: String? =
-            if now >= ends {
-                "the certificate of \(node) has ended at \(ends.rfc3339), and clients refuse it: \(renew)"
-            } else if now < begins {
-                "the certificate of \(node) begins at \(begins.rfc3339), and clients refuse it until then: is the clock right?"
-            } else if ends - now <= warning {
-                "the certificate of \(node) ends at \(ends.rfc3339): \(renew)"
-            } else {
-                nil
+        let dates = chain.enumerated().map { index, certificate -> String? in
+            let (begins, ends) = (certificate.begins, certificate.ends)
+            let name =
+                "the \(index == 0 ? "certificate" : "intermediate certificate \(certificate.subject)") of \(node)"
+            if now >= ends { return "\(name) has ended at \(ends.rfc3339), and clients refuse it: \(renew)" }
+            if now < begins {
+                return "\(name) begins at \(begins.rfc3339), and clients refuse it until then: is the clock right?"
             }
-        return [dates, refusal.map { "\(node) goes on with the certificate that it had: \($0)" }].compactMap(\.self)
+            // An intermediate certificate that outlasts the node's own is replaced along with it.
+            guard index == 0 || ends < chain[0].ends else { return nil }
+            // Programs that renew do it when a third is left, also of certificates that last for a day.
+            let warning = index == 0 ? min(Limits.certificateWarning, (ends - begins) / 4) : Limits.certificateWarning
+            return ends - now <= warning ? "\(name) ends at \(ends.rfc3339): \(renew)" : nil
+        }
+        return (dates + [refusal.map { "\(node) goes on with the certificate that it had: \($0)" }]).compactMap(\.self)
     }
 }
 

@@ -34,9 +34,7 @@ final class CertificateKeeper: Sendable {
     }
 
     var state: CertificateState {
-        held.withLock {
-            CertificateState(begins: $0.certificate.begins, ends: $0.certificate.ends, refusal: $0.refusal)
-        }
+        held.withLock { CertificateState($0.certificate, refusal: $0.refusal) }
     }
 
     /// What the node's servers listen on.
@@ -51,7 +49,7 @@ final class CertificateKeeper: Sendable {
             do {
                 let next = try renewal(try look.get())
                 held.withLock { $0 = (next, nil) }
-                logger.info("the certificate was read again", metadata: ["ends": "\(next.ends.rfc3339)"])
+                logger.info("the certificate was read again", metadata: ["ends": "\(state.ends.rfc3339)"])
                 return true
             } catch {
                 held.withLock { $0.refusal = "\(error)" }
@@ -63,8 +61,15 @@ final class CertificateKeeper: Sendable {
     private func renewal(_ contents: WatchedFiles.Contents) throws -> ServerCertificate {
         let next = try ServerCertificate(chain: contents[0], key: contents[1])
         let now = Timestamp(milliseconds: Int64(Date().timeIntervalSince1970 * 1000))
-        guard now >= next.begins else { throw CommandFailure("the one in the file begins at \(next.begins.rfc3339)") }
-        guard now < next.ends else { throw CommandFailure("the one in the file has ended at \(next.ends.rfc3339)") }
+        for (index, certificate) in next.chain.enumerated() {
+            let name = index == 0 ? "the one" : "the intermediate certificate \(certificate.subject)"
+            guard now >= certificate.begins else {
+                throw CommandFailure("\(name) in the file begins at \(certificate.begins.rfc3339)")
+            }
+            guard now < certificate.ends else {
+                throw CommandFailure("\(name) in the file has ended at \(certificate.ends.rfc3339)")
+            }
+        }
         return next
     }
 }

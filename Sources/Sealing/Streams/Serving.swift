@@ -2,10 +2,17 @@ import ApusCCrypto
 public import ApusEventLoop
 public import ApusPrimitives
 
-/// A certificate and its key, ready to serve HTTPS: TLS 1.2 and 1.3, with forward secrecy.
-public struct ServerCertificate: Sendable {
+/// The period in which one certificate of a chain is valid.
+public struct CertificateValidity: Sendable {
+    public let subject: String
     public let begins: Timestamp
     public let ends: Timestamp
+}
+
+/// A certificate and its key, ready to serve HTTPS: TLS 1.2 and 1.3, with forward secrecy.
+public struct ServerCertificate: Sendable {
+    /// The server's own certificate, followed by its intermediate certificates. Clients require all of them to be valid.
+    public let chain: [CertificateValidity]
     let context: TLSContext
 
     /// The dates are not looked at.
@@ -15,7 +22,7 @@ public struct ServerCertificate: Sendable {
     public init(chain: [UInt8], key: [UInt8]) throws(TLSFailure) {
         context = try TLSContext(lowestVersion: TLS1_2_VERSION, groups: "X25519:P-256:P-384")
         try TLSFailure.check(SSL_CTX_set_cipher_list(context.pointer, "ECDHE+AESGCM:ECDHE+CHACHA20"))
-        (begins, ends) = try context.show(chain, key: key)
+        self.chain = try context.show(chain, key: key)
         SSL_CTX_set_alpn_select_cb(
             context.pointer,
             { _, chosen, length, offered, count, _ in

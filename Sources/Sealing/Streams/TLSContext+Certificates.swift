@@ -8,8 +8,8 @@ extension TLSContext {
     /// - Parameters:
     ///   - chain: PEM: the own certificate, then those that lead to its authority.
     ///   - key: PEM, not encrypted.
-    /// - Returns: from when and until when the own certificate is valid.
-    func show(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> (begins: Timestamp, ends: Timestamp) {
+    /// - Returns: the validity of the own certificate, followed by that of its intermediate certificates.
+    func show(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> [CertificateValidity] {
         let certificates = try Certificates(chain, called: "the certificate's file")
         defer { withExtendedLifetime(certificates) {} }
         let own = certificates.all[0]
@@ -26,7 +26,18 @@ extension TLSContext {
         try TLSFailure.check(SSL_CTX_use_certificate(pointer, own))
         try TLSFailure.check(SSL_CTX_use_PrivateKey(pointer, secret))
         for other in certificates.all.dropFirst() { try TLSFailure.check(apus_tls_add_to_chain(pointer, other)) }
-        return (try Self.time(X509_get0_notBefore(own)), try Self.time(X509_get0_notAfter(own)))
+        var path: [CertificateValidity] = []
+        for certificate in certificates.path {
+            var subject = [CChar](repeating: 0, count: 256)
+            X509_NAME_oneline(X509_get_subject_name(certificate), &subject, Int32(subject.count))
+            path.append(
+                CertificateValidity(
+                    subject: String(
+                        decoding: subject.prefix { $0 != 0 }.map(UInt8.init(truncatingIfNeeded:)), as: UTF8.self),
+                    begins: try Self.time(X509_get0_notBefore(certificate)),
+                    ends: try Self.time(X509_get0_notAfter(certificate))))
+        }
+        return path
     }
 
     /// Has connections accept only certificates of these authorities.
@@ -83,6 +94,22 @@ private final class Certificates {
         let isCut = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
         guard text.isEmpty || isAtEnd, !isCut else { throw TLSFailure("\(name) is cut off, or damaged") }
         guard !all.isEmpty else { throw TLSFailure("\(name) has no certificate in PEM") }
+    }
+
+    /// The first certificate and its issuers, as a client would chain them.
+    ///
+    /// Clients use their own copy of a root and ignore unrelated certificates, so both are left out. Of several
+    /// certificates for one issuer, the one that expires last counts.
+    var path: [OpaquePointer] {
+        var path = [all[0]]
+        while let last = path.last {
+            let issuers = all.filter { !path.contains($0) && X509_check_issued($0, last) == X509_V_OK }
+            guard !issuers.contains(where: { X509_check_issued($0, $0) == X509_V_OK }),
+                let issuer = issuers.max(by: { ASN1_TIME_compare(X509_get0_notAfter($0), X509_get0_notAfter($1)) < 0 })
+            else { break }
+            path.append(issuer)
+        }
+        return path
     }
 
     deinit { for one in all { X509_free(one) } }
