@@ -105,6 +105,8 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
                 state.settings?.subscriptions = [Self.subscription].compactMap(\.self)
                 state.settings?.apps = [Self.app]
                 state.settings?.tokens = [Self.token]
+                // Otherwise the last admin token cannot be revoked.
+                state.settings?.requiresTokens = false
                 // Nobody scales by half of the figures.
                 state.workers = Samples.workers.filter(\.isReachable)
             }

@@ -39,7 +39,7 @@ public final class TokenGate: Sendable {
 
     private let service: any ClusterService
     private let isOnLoopback: Bool
-    private let isAlwaysRequired: Bool
+    let isAlwaysRequired: Bool
     private let clock: @Sendable () -> Timestamp
     private let state = Mutex(State())
     let polls = LongPolls()

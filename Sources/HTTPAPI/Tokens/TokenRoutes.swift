@@ -32,7 +32,7 @@ extension Route {
             operation: Operation(
                 id: "revokeToken", summary: "Revokes a token. It holds at no node when the answer comes.",
                 parameters: [.name], answers: [.init(status: 204, description: "It is gone.", schema: nil)],
-                problems: [.invalidInput, .notFound, .unavailable]),
+                problems: [.invalidInput, .notFound, .notPossible, .unavailable]),
             handler: { try await $0.revokeToken($1) }),
         Route(
             method: .get, path: "/api/access", scope: .admin,
@@ -95,6 +95,14 @@ extension API {
         _ = try request.query([])
         let name = try tokenName(request)
         let before = try currentSettings()
+        if before.requiresTokens || gate?.isAlwaysRequired == true, gate?.hasRoot != true, admins(in: before) == [name]
+        {
+            throw Problem(
+                .notPossible,
+                "\(name) is the last token with the scope admin, tokens are required, and \(service.nodeName) has no "
+                    + "cluster key, so nobody could change the cluster afterwards. Add another one first: apus token add "
+                    + "NAME --scopes admin; nothing was changed")
+        }
         try await requireMembersThatKnowTokens()
         // Also if it is gone here: an earlier revocation may not hold everywhere yet.
         _ = try await changeSettings(.revokeToken(name))
@@ -133,8 +141,7 @@ extension API {
     /// `POST /api/access/require` and `relax`
     func requireTokens(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
         _ = try request.query([])
-        let now = clock()
-        let hasAdmin = try currentSettings().tokens.contains { $0.scopes.contains(.admin) && !$0.hasExpired(at: now) }
+        let hasAdmin = !admins(in: try currentSettings()).isEmpty
         guard !isRequired || hasAdmin || gate?.hasRoot == true else {
             throw Problem(
                 .notPossible,
@@ -143,6 +150,12 @@ extension API {
         }
         try await requireMembersThatKnowTokens()
         return json(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
+    }
+
+    /// The names of the unexpired tokens with the scope `admin`.
+    private func admins(in settings: ClusterSettings) -> [String] {
+        let now = clock()
+        return settings.tokens.filter { $0.scopes.contains(.admin) && !$0.hasExpired(at: now) }.map(\.name)
     }
 
     /// A member of an earlier version would let everybody in, and could not read the view.
