@@ -60,9 +60,19 @@ extension OwnedQueue {
 
     private func waiting(for voters: Voters) -> String {
         let there = voters.there.isEmpty ? "none is" : "only \(named(voters.there)) is"
-        return
-            "\(node.name) waits for a majority of the voters: of \(named(voters.there + voters.missing)) \(there) here, and "
-            + "\(voters.needed) are needed. It goes on by itself when \(named(voters.missing)) come back, and what was "
+        var text =
+            "\(node.name) waits for a majority of the voters: of \(named(voters.there + voters.missing + voters.replaced)) "
+            + "\(there) here\(voters.replaced.isEmpty ? "" : " with the disk that voted"), and \(voters.needed) are needed. "
+        if !voters.replaced.isEmpty {
+            text +=
+                "Running with a different or empty data directory, and so without a vote: \(named(voters.replaced)). "
+        }
+        guard voters.there.count + voters.missing.count >= voters.needed else {
+            return text
+                + "The cluster cannot recover by itself: restart these nodes with their original data directories, "
+                + "or run `apus recover` to see what continuing without them costs"
+        }
+        return text + "It goes on by itself when \(named(voters.missing)) come back, and what was "
             + "accepted waits with it; if they never will, `apus recover` tells what going on without them costs"
     }
 
@@ -71,6 +81,8 @@ extension OwnedQueue {
     private struct Voters {
         var there: [NodeName] = []
         var missing: [NodeName] = []
+        /// Running, but with another disk than the one that voted.
+        var replaced: [NodeName] = []
         var needed: Int
     }
 
@@ -80,11 +92,15 @@ extension OwnedQueue {
         let members = node.colleagues.membership.onLoop { $0.members }
         var voters = Voters(needed: view.majority)
         for voter in view.voters {
-            let isMe = voter.name == node.name && voter.store == node.profile.disk
-            let isHere = members.contains {
-                $0.id.name == voter.name && $0.profile.disk == voter.store && $0.state == .alive
+            var disks = members.filter { $0.id.name == voter.name && $0.state == .alive }.map(\.profile.disk)
+            if voter.name == node.name { disks.append(node.profile.disk) }
+            if disks.contains(voter.store) {
+                voters.there.append(voter.name)
+            } else if disks.isEmpty {
+                voters.missing.append(voter.name)
+            } else {
+                voters.replaced.append(voter.name)
             }
-            if isMe || isHere { voters.there.append(voter.name) } else { voters.missing.append(voter.name) }
         }
         return voters
     }

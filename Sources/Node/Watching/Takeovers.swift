@@ -1,6 +1,7 @@
 import ApusMembership
 import ApusPrimitives
 import ApusTaskLedger
+import ApusViews
 import ApusWire
 
 /// The takeovers that this node has made, and how they go on.
@@ -48,6 +49,8 @@ extension OwnedQueue {
         node.meters.onLoop.takeovers += 1
         node.meters.onLoop.recovered += UInt64(record.recovered)
         let member = node.colleagues.membership.onLoop { $0.members.last { $0.id.name == former } }
+        // A node that shuts down in order hands its ledgers over. That is not a failover, so it is not reported as one.
+        guard view?.member(former)?.isDraining != true, member?.state != .left else { return }
         takeovers.add(
             Takeover(
                 ledger: record.ledger, term: record.term, from: former, to: node.name, at: node.timestamp,
