@@ -21,6 +21,7 @@ public struct KeyDocument: EncodedDocument {
     public init(_ report: KeyReport) {
         required = report.isRequired
         members = report.members.map { Member(name: $0.name.rawValue, keys: $0.keys) }
+        members += report.absent.map { Member(name: $0.rawValue, keys: nil) }
         common = report.common
         advice = report.advice
     }

@@ -147,6 +147,7 @@ extension NodeConfiguration {
             advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
             seeds: try options.seeds.map { Seed(try address($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
         isOpen = options.isOpen
+        alwaysRequiresTokens = options.requiresTokens
         guard let setting = options.clusterKey else { return }
         do throws(KeyRing.Invalid) { keys = try KeyRing.read(setting: setting) } catch {
             throw InvalidOption(description: "clusterKey: it \(error)")

@@ -38,8 +38,13 @@ public final class Node: Sendable {
         var random = SystemRandomNumberGenerator()
         let loop = try EventLoop(name: "apus-loop")
         self.loop = loop
-        for folder in [configuration.dataDirectory, configuration.workDirectory] {
-            try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: true)
+        let files = FileManager.default
+        try files.createDirectory(atPath: configuration.dataDirectory, withIntermediateDirectories: true)
+        // It holds mails and other task data. An existing directory keeps the mode that the operator gave it.
+        if !files.fileExists(atPath: configuration.workDirectory) {
+            try files.createDirectory(
+                atPath: configuration.workDirectory, withIntermediateDirectories: true,
+                attributes: [.posixPermissions: 0o700])
         }
         lock = try held ?? DirectoryLock(configuration.dataDirectory)
         let volume = DiskVolume(configuration.dataDirectory, on: loop)

@@ -36,6 +36,10 @@ public struct NodeConfiguration: Sendable {
     public var keys: KeyRing?
     /// Somebody has said that the network is trusted: the node does not warn that it is open, and joins without a key.
     public var isOpen = false
+    /// The second address for clients, which refuses changes.
+    public var readOnlyHTTP: Address?
+    /// This node requires tokens regardless of the cluster's setting.
+    public var alwaysRequiresTokens = false
     /// A larger result is kept by some nodes as a file, and not in the ledger; at most `Limits.inlineResultBytes`.
     public var inlineResultBytes = Limits.inlineResultBytes
     /// Large results are compared with their checksums once in so long.

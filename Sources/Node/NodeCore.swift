@@ -88,7 +88,7 @@ package final class NodeCore: Sendable {
             actors.desk.onLoop { $0.start() }
             context.activity.start()
             context.past.start()
-            if let notice = context.openNotice { context.logger.warning("\(notice)") }
+            for notice in context.openNotices { context.logger.warning("\(notice)") }
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
     }

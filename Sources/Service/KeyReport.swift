@@ -17,6 +17,12 @@ public struct KeyReport: Sendable, Hashable {
     public var isRequired: Bool
     /// Of the view, ascending by name.
     public var members: [Member]
+    /// Nodes that were members recently and are down now, so their keys are unknown.
+    public var absent: [NodeName] = []
+    /// One sentence for each node that is locked out because it shares no key with the reporting node.
+    public var mismatches: [String] = []
+    /// Set if the HTTP API of the reporting node is open to the network, which the key does not change.
+    public var openAPINotice: String?
 
     public init(isRequired: Bool, members: [Member]) {
         self.isRequired = isRequired
@@ -42,6 +48,13 @@ public struct KeyReport: Sendable, Hashable {
     /// What an operator does next.
     public var advice: String {
         if let obstacle { return obstacle }
+        if let mismatch = mismatches.first { return mismatch }
+        if !absent.isEmpty {
+            return
+                "the keys of \(absent.map(\.rawValue).joined(separator: ", ")) are unknown (stopped or locked out): "
+                + "give each the current key file, and remove no key until it has rejoined. Ignore nodes that you "
+                + "have removed permanently" + (openAPINotice.map { ". Also, \($0)" } ?? "")
+        }
         guard isRequired else { return "all members have the key: `apus key require` refuses everybody else" }
         let common = common
         if let new = all.first(where: { !common.contains($0) }),
@@ -50,9 +63,11 @@ public struct KeyReport: Sendable, Hashable {
             return
                 "key \(new) is not at \(lacking): add it there, or remove it at the others. Keep \(common[0]) until then"
         }
-        return common.count > 1
-            ? "all members have all keys: the old one can be removed, at one node after the other"
-            : "nothing is to be done: only nodes with key \(common[0]) are let in"
+        if common.count > 1 {
+            return "all members have all keys: the old one can be removed, at one node after the other"
+        }
+        let admitted = "only nodes with key \(common[0]) are let in"
+        return openAPINotice.map { "\(admitted), but \($0)" } ?? "nothing is to be done: \(admitted)"
     }
 
     private func names(where fits: ([String]?) -> Bool) -> String? {

@@ -24,7 +24,7 @@ import Testing
         for (keys, words) in cases {
             try give(keys)
             let problem = try await api(.post, "/api/cluster/key/require").problem()
-            #expect(problem.status == 409 && problem.detail.contains(words))
+            #expect(problem.status == 409 && problem.detail.contains(words) && problem.title.contains("cluster key"))
             #expect(api.service.settings?.isSealed != true)
         }
         try give([["a", "b"], ["b"]])
@@ -32,6 +32,21 @@ import Testing
         #expect(done.required && done.common == ["b"] && api.service.settings?.isSealed == true)
         #expect(try await !api(.post, "/api/cluster/key/relax").decoded(as: KeyDocument.self).required)
         #expect(api.service.settings?.isSealed == false)
+    }
+
+    @Test func theAdviceNamesWhatIsStillOpenOrUnknown() async throws {
+        let stopped = try #require(NodeName("n9"))
+        let cases: [([String], @Sendable (inout KeyReport) -> Void, String)] = [
+            (["a", "b"], { $0.absent = [stopped] }, "the keys of n9 are unknown"),
+            (["b"], { $0.mismatches = ["n9 is locked out"] }, "n9 is locked out"),
+            (["b"], { $0.openAPINotice = "the HTTP API is open" }, "the HTTP API is open"),
+        ]
+        for (keys, change, words) in cases {
+            try give([keys], isRequired: true)
+            api.service.update { change(&$0.keys) }
+            let advice = try await api(.get, "/api/cluster/key").decoded(as: KeyDocument.self).advice
+            #expect(advice.contains(words) && !advice.contains("can be removed") && !advice.contains("nothing is"))
+        }
     }
 
     @Test func eachStepOfAnExchangeIsTold() async throws {

@@ -52,8 +52,9 @@ extension ProcessTests {
                     let series = scrape.series.filter {
                         $0.name.hasPrefix(name) && $0.name.dropFirst(name.count).isPart
                     }
-                    #expect(
-                        series.isEmpty == name.hasPrefix("apus_certificate_"), "\(name) is not there from the start")
+                    let isOptional = name.hasPrefix("apus_certificate_") || name.hasPrefix("apus_backup_")
+                    #expect(series.isEmpty == isOptional, "\(name) is not there from the start")
+                    if name.hasPrefix("apus_backup_") { continue }
                     var words: Set<String> = []
                     for (label, value) in series.flatMap(\.labels) where label != "le" {
                         words.insert(label)

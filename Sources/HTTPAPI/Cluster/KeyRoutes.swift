@@ -45,7 +45,8 @@ extension API {
     fileprivate func requireKey(_ isRequired: Bool, _ request: APIRequest) async throws -> Response {
         var report = try await keyReport(request)
         if isRequired, !report.isRequired, let obstacle = report.obstacle {
-            throw Problem(.wrongState, "\(obstacle); nothing was changed")
+            throw Problem(
+                .wrongState, "\(obstacle); nothing was changed", title: "The cluster key cannot be required yet")
         }
         // Members that know no keys could not read the change, and a cluster with such members requires none.
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {

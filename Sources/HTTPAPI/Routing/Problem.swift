@@ -131,11 +131,12 @@ struct Problem: Error {
 
     init(
         _ kind: Kind, _ detail: String, errors: [ProblemDocument.Item] = [], id: TaskID? = nil, offset: Int? = nil,
-        headers: HTTPFields = [:]
+        headers: HTTPFields = [:], title: String? = nil
     ) {
         status = kind.status
         document = ProblemDocument(
-            type: "/docs#\(kind.rawValue)", title: kind.title, status: kind.status.code, detail: detail, errors: errors,
+            type: "/docs#\(kind.rawValue)", title: title ?? kind.title, status: kind.status.code, detail: detail,
+            errors: errors,
             id: id, offset: offset)
         self.headers = headers
     }

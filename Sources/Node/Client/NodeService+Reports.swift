@@ -123,7 +123,7 @@ extension NodeService {
             viewDigest: mine?.viewDigest ?? 0, viewsAgree: digests.count <= 1, voters: view?.voters.map(\.name) ?? [],
             copies: Int(view?.settings.copies ?? 0), members: members, ledgers: ledgers,
             takeovers: takeovers, losses: losses, letters: letters(all), retention: retention(all), warnings: warnings)
-        if let notice = await node.loop.run({ [node] in node.openNotice }) { report.notices.append(notice) }
+        report.notices += await node.loop.run { [node] in node.openNotices }
         report.tasks = sums(all)
         return report
     }

@@ -1,3 +1,4 @@
+import ApusMembership
 import ApusPrimitives
 import ApusSealing
 import ApusService
@@ -23,7 +24,14 @@ extension NodeService {
             KeyReport.Member(
                 name: name, keys: answers[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })
         }
-        return KeyReport(isRequired: view.settings.isSealed, members: members)
+        var report = KeyReport(isRequired: view.settings.isSealed, members: members)
+        // A node that is down has left the view, but needs a valid key to come back.
+        let gone = await actors.membership.members.filter { view.member($0.id.name) == nil && !node.isDismissed($0.id) }
+        report.absent = Set(gone.map(\.id.name)).sorted()
+        (report.mismatches, report.openAPINotice) = await node.loop.run { [node] in
+            (node.door.keeper.mismatches(at: node.now).map { node.complaint(of: $0) }, node.openAPINotice)
+        }
+        return report
     }
 }
 
@@ -33,9 +41,27 @@ extension NodeContext {
         door.keeper.acceptsPlain && !(configuration.peer.isLoopback && configuration.gossip.isLoopback)
     }
 
-    /// That it is, unless somebody has said that the network is trusted. It is no concern: clusters that ran before there were keys
+    /// The address at which other machines can use the HTTP API without a token. `TokenGate` enforces the same rule.
+    var openAPIAddress: Address? {
+        guard !configuration.alwaysRequiresTokens, !(tokenRules?.isRequired ?? (configuration.keys != nil)) else {
+            return nil
+        }
+        return [configuration.http, configuration.readOnlyHTTP].compactMap(\.self).first { !$0.isLoopback }
+    }
+
+    var openNotices: [String] { [openPeerNotice, openAPINotice].compactMap(\.self) }
+
+    var openAPINotice: String? {
+        guard let address = openAPIAddress, !configuration.isOpen else { return nil }
+        return
+            "the HTTP API is open to everybody who reaches \(address), because tokens are not required: create tokens "
+            + "with `apus token add`, then run `apus token require`. `open = yes` declares the network trusted and "
+            + "disables this warning"
+    }
+
+    /// That the peer port is open, unless somebody has said that the network is trusted. It is no concern: clusters that ran before there were keys
     /// stay healthy.
-    var openNotice: String? {
+    private var openPeerNotice: String? {
         guard isOpenToOthers, !configuration.isOpen else { return nil }
         let cure =
             door.keeper.ring == nil
@@ -80,5 +106,5 @@ extension NodeContext {
 
 extension Address {
     /// Of a numeric address.
-    fileprivate var isLoopback: Bool { host == "::1" || host.hasPrefix("127.") }
+    fileprivate var isLoopback: Bool { host == "::1" || host.hasPrefix("127.") || host == "localhost" }
 }

@@ -28,6 +28,7 @@ struct Concern: Equatable, Sendable {
         case unservedQueue = "unserved_queue"
         case strangers
         case expiringToken = "expiring_token"
+        case failedBackup = "failed_backup"
         case repeatedErrors = "repeated_errors"
 
         /// Whoever reports makes this sentence for all nodes together, out of their figures.
@@ -71,7 +72,7 @@ extension OwnedQueue {
             (.registry, [registry.map { "the registry cannot be used: \($0)" }]),
             (.hangingWorkers, workers.hanging), (.sharedWorkerName, workers.shared),
             (.unservedType, unservedTypes), (.unservedQueue, [unservedQueues]), (.strangers, [intrusionComplaint]),
-            (.expiringToken, expiringTokens),
+            (.expiringToken, expiringTokens), (.failedBackup, backupComplaints),
             (.repeatedErrors, node.ignored.complaints(at: node.now).map { "\(node.name): \($0)" }),
         ]
     }

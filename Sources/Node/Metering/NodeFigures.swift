@@ -45,6 +45,7 @@ struct NodeFigures: Sendable {
     var concerns: [Concern]
     var workers: WorkerFigures
     var waiting: [WaitingTasks]
+    var backups: [BackupHealth]
 }
 
 extension OwnedQueue {
@@ -57,7 +58,8 @@ extension OwnedQueue {
             stolen: colleagues.slots.onLoop { $0.stolenCount },
             busySlots: colleagues.slots.onLoop { $0.running.count },
             members: colleagues.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
-            reachesMajority: node.fence.isValid, isOpen: node.isOpenToOthers, journal: node.ledgers.status,
+            reachesMajority: node.fence.isValid, isOpen: node.isOpenToOthers || node.openAPIAddress != nil,
+            journal: node.ledgers.status,
             syncTimes: node.ledgers.journal.syncTimes,
             isRegistryConnected: colleagues.registry.onLoop { $0.isConnected },
             unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
@@ -65,7 +67,7 @@ extension OwnedQueue {
             links: node.peers.values.count { node.isLinked($0) }, missingLinks: missingLinks.count,
             shortResults: node.results.short, lateSchedules: timetable.late.count,
             files: node.results.room, concerns: concerns,
-            workers: workerFigures, waiting: owner.waiting())
+            workers: workerFigures, waiting: owner.waiting(), backups: backupHealth)
     }
 
     /// Those without counts of their own are together: paused if all of them are that have ready tasks. The age is that of the

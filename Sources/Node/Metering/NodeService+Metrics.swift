@@ -10,7 +10,8 @@ extension NodeService {
         var figures = await actors.queue.figures()
         figures.waiting = figures.waiting.marking(await unserved(among: figures.waiting.presumedServed))
         return byQueue(figures) + ofTasks(figures) + ofCluster(figures) + ofNode(figures) + ofTables(figures)
-            + (await node.loop.run { [node] in node.past.types }).metrics + ProcessFigures.metrics
+            + (await node.loop.run { [node] in node.past.types }).metrics + figures.backups.metrics
+            + ProcessFigures.metrics
     }
 
     private func ofTables(_ figures: NodeFigures) -> [Metric] {
@@ -141,7 +142,9 @@ extension NodeService {
             .gauge("apus_view_number", "The view that is installed.", Double(view?.number ?? 0)),
             .gauge("apus_may_start", "Whether this node may start tasks.", figures.mayStart),
             .gauge("apus_reaches_majority", "Whether a majority of the voters answers.", figures.reachesMajority),
-            .gauge("apus_open", "Whether other machines are let in as nodes without a cluster key.", figures.isOpen),
+            .gauge(
+                "apus_open", "Whether other machines are let in without a cluster key, or without a token.",
+                figures.isOpen),
             .split(
                 "apus_ledgers", .gauge, "Ledgers that this node serves, by whether they have all their copies.",
                 by: "copies", [("whole", Double(whole)), ("short", Double(mine.count - whole))]),

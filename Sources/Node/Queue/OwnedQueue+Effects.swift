@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusPeers
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire
@@ -26,6 +27,7 @@ extension OwnedQueue {
                 if record.status != .completed, record.spec.type == TaskSpec.nestedType { cancelWorkflow(of: record) }
                 node.outcomes.ended(record)
                 node.meters.onLoop.retries.ended(record)
+                if record.spec.type == TaskSpec.backupType { backupEnded(record) }
                 node.configuration.whenEnded?(record, node.timestamp)
             case .deposed(let copy): node.replicas.deposed(copy)
             case .ship(let shipment): ship(shipment)

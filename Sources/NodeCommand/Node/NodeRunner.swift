@@ -9,6 +9,7 @@ import ApusTaskExecution
 import ApusTaskHandlers
 import ApusWebServer
 import ArgumentParser
+import Glibc
 import Logging
 
 /// Composes a node out of its settings, and runs it until it is told to leave.
@@ -78,6 +79,8 @@ struct NodeRunner {
             throw error is Door.Refusal ? CommandFailure("this node does not start: \(error)", code: 78) : error
         }
         backups.connect(to: node.service)
+        // Mails stay private even in a work directory that others may read. The `email` handler reports a failure to create it.
+        if settings.mailServer == nil { mkdir(settings.work + "/outbox", 0o700) }
         var limits = ServerSettings()
         // Two addresses share them.
         let addresses = settings.readOnly == nil ? 1 : 2
@@ -146,6 +149,8 @@ struct NodeRunner {
             onSplit: settings.onSplit)
         configuration.keys = settings.clusterKey?.keys
         configuration.isOpen = settings.isOpen
+        configuration.readOnlyHTTP = settings.readOnly
+        configuration.alwaysRequiresTokens = settings.tokens == .required
         configuration.queues = settings.queues
         configuration.logLevel = logLevel
         if let https { configuration.certificate = { https.state } }

@@ -222,6 +222,30 @@ tests:
               summary: 'b cannot connect to 1 of the living nodes'
               description: 'What they have to tell each other goes by way of others, or waits. `apus status` names them: open the TCP port of `--peer`.'
 
+  - name: scheduled backups
+    interval: 1m
+    input_series:
+      - {series: 'apus_backup_failures{instance="a", schedule="hourly"}', values: '0x4 1x4 0x20'}
+      - {series: 'apus_backup_age_seconds{instance="a", schedule="hourly"}', values: '3600x30'}
+      - {series: 'apus_backup_age_seconds{instance="b", schedule="daily"}', values: '97200x30'}
+    alert_rule_test:
+      - {alertname: ApusBackupFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: ApusBackupFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: ticket, schedule: hourly}
+            exp_annotations:
+              summary: 'The last backup of the schedule hourly failed'
+              description: '`apus status` shows the error and the time of the last successful backup.'
+      - {alertname: ApusBackupFailing, eval_time: 11m, exp_alerts: []}
+      - alertname: ApusBackupStale
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: ticket, schedule: daily}
+            exp_annotations:
+              summary: 'The schedule daily has made no backup for 1d 3h 0m 0s'
+              description: '`apus list --type apus.backup` shows whether its tasks fail or wait.'
+
   - name: what nodes know
     interval: 1m
     input_series:

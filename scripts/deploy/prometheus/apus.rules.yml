@@ -119,6 +119,22 @@ groups:
           summary: 'Schedules have missed their last firing: {{ $value }}'
           description: '`apus status` names them, and the reason. Submit their tasks yourself if they are needed.'
 
+      - alert: ApusBackupFailing
+        expr: max by (schedule) (apus_backup_failures) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The last backup of the schedule {{ $labels.schedule }} failed'
+          description: '`apus status` shows the error and the time of the last successful backup.'
+
+      # 26 hours suits daily backups. Set it to a little more than the interval of your schedule.
+      - alert: ApusBackupStale
+        expr: min by (schedule) (apus_backup_age_seconds) > 26 * 3600
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The schedule {{ $labels.schedule }} has made no backup for {{ $value | humanizeDuration }}'
+          description: '`apus list --type apus.backup` shows whether its tasks fail or wait.'
+
       - alert: ApusLinkMissing
         expr: apus_links_missing > 0
         for: 5m
@@ -137,7 +153,7 @@ groups:
 
       # The others have alerts of their own.
       - alert: ApusConcern
-        expr: apus_concerns{kind!~"missed_schedule|missing_link|full_disk|registry"} > 0
+        expr: apus_concerns{kind!~"missed_schedule|missing_link|full_disk|registry|failed_backup"} > 0
         for: 10m
         labels: {severity: ticket}
         annotations:

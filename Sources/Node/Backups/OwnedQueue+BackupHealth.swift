@@ -1,0 +1,86 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// The state of one backup schedule, for alerts and metrics.
+struct BackupHealth: Sendable {
+    var schedule: String
+    var outcomes: BackupOutcomes?
+    /// Since the last successful backup, or since the schedule was created if there is none.
+    var age: Duration
+}
+
+/// Monitors the backup schedules whose home is this node.
+extension OwnedQueue {
+    /// Paused schedules are left out, because they are not expected to make backups.
+    var backupHealth: [BackupHealth] {
+        guard let view else { return [] }
+        let owned = owner.ownedLedgers
+        return view.settings.schedules.compactMap { schedule in
+            guard !schedule.isPaused, let home = view.home(ofSchedule: schedule.name), owned.contains(home.id),
+                schedule.makesBackups
+            else { return nil }
+            let outcomes = owner.backupOutcomes(of: schedule.name, created: schedule.createdAt, in: home.id)
+            let age = node.timestamp - (outcomes?.lastSuccess ?? schedule.createdAt)
+            return BackupHealth(schedule: schedule.name, outcomes: outcomes, age: max(age, .zero))
+        }
+    }
+
+    var backupComplaints: [String] {
+        backupHealth.compactMap { health in
+            guard let outcomes = health.outcomes, outcomes.failures > 0 else { return nil }
+            let count = outcomes.failures == 1 ? "backup" : "\(outcomes.failures) backups"
+            let reason = owner.task(outcomes.lastTask).map { " (\($0.backupFailure))" } ?? ""
+            let success = outcomes.lastSuccess.map { "the last successful backup finished at \($0.rfc3339)" }
+            return "the last \(count) of the schedule \(health.schedule) failed\(reason), and "
+                + "\(success ?? "no successful backup is known"): fix the cause, then run "
+                + "`apus retry \(outcomes.lastTask)` or wait for the next backup"
+        }
+    }
+
+    func backupEnded(_ task: TaskRecord) {
+        guard let name = task.spec.firing?.schedule, let schedule = view?.settings.schedule(name),
+            let home = view?.home(ofSchedule: name),
+            owner.countBackup(task, of: name, created: schedule.createdAt, in: home.id, at: node.now)
+        else { return }
+        turn()
+        guard task.status != .completed else { return }
+        node.logger.error(
+            "a scheduled backup failed",
+            metadata: ["schedule": "\(name)", "task": "\(task.id)", "reason": "\(task.backupFailure)"])
+    }
+}
+
+extension [BackupHealth] {
+    var metrics: [Metric] {
+        func gauge(_ name: String, _ help: String, _ value: (BackupHealth) -> Double) -> Metric {
+            .split(name, .gauge, help, by: "schedule", map { ($0.schedule, value($0)) })
+        }
+        return [
+            gauge("apus_backup_failures", "Scheduled backups that have failed since the last successful one.") {
+                Double($0.outcomes?.failures ?? 0)
+            },
+            gauge(
+                "apus_backup_age_seconds", "Time since the last successful backup, or since the schedule was created."
+            ) {
+                $0.age.secondsValue
+            },
+            gauge("apus_backup_last_success_timestamp_seconds", "When the last successful backup finished; 0: never.") {
+                Double(($0.outcomes?.lastSuccess?.milliseconds ?? 0) / 1000)
+            },
+        ]
+    }
+}
+
+extension ScheduleSettings {
+    // Dropped: the report of a schedule says so if its task cannot be decoded.
+    var makesBackups: Bool { (try? TaskSpec(encoded: task))?.type == TaskSpec.backupType }
+}
+
+extension TaskRecord {
+    fileprivate var backupFailure: String {
+        failure.map { String(String.UnicodeScalarView($0.message.unicodeScalars.prefix(200))) } ?? status.name
+    }
+}

@@ -1,0 +1,65 @@
+public import ApusPrimitives
+
+/// The recent outcomes of one backup schedule.
+public struct BackupOutcomes: Hashable, Sendable {
+    /// When a backup last completed; nil if none is known.
+    public var lastSuccess: Timestamp?
+    /// Backups that have ended without completing since then.
+    public var failures: UInt64
+    /// The newest backup task that has ended.
+    public var lastTask: TaskID
+
+    /// - Returns: the outcomes with this task counted; nil if it changes nothing, because ends are repeated after a failover.
+    static func counting(_ id: TaskID, isSuccess: Bool, at end: Timestamp, after known: Self?) -> Self? {
+        if let success = known?.lastSuccess, end <= success { return nil }
+        if isSuccess { return Self(lastSuccess: end, failures: 0, lastTask: max(id, known?.lastTask ?? id)) }
+        if let known, id <= known.lastTask { return nil }
+        return Self(lastSuccess: known?.lastSuccess, failures: (known?.failures ?? 0) &+ 1, lastTask: id)
+    }
+}
+
+/// A busy ledger forgets completed tasks within minutes, so the outcomes are stored as a reserved key under the schedule's
+/// ordering key, like the marks of `Firing`. The key is replicated, moves with the schedule's shard, and is not exported.
+extension TaskOwner {
+    /// - Parameter created: when the schedule was created. Older outcomes belong to a deleted schedule of the same name.
+    public func backupOutcomes(of schedule: String, created: Timestamp, in ledger: LedgerID) -> BackupOutcomes? {
+        guard let index = index(of: ledger), let binding = ledgers[index].primary.state.keys[Self.key(of: schedule)],
+            binding.task.createdAt >= created
+        else { return nil }
+        let success = Int64(bitPattern: binding.body.high)
+        return BackupOutcomes(
+            lastSuccess: success == 0 ? nil : Timestamp(milliseconds: success), failures: binding.body.low,
+            lastTask: binding.task)
+    }
+
+    /// Counts the end of a schedule's backup task.
+    ///
+    /// - Returns: whether the end was new.
+    public mutating func countBackup(
+        _ task: TaskRecord, of schedule: String, created: Timestamp, in ledger: LedgerID, at now: Instant
+    ) -> Bool {
+        let name = Self.key(of: schedule)
+        guard let index = index(of: ledger), ledgers[index].shards.contains(name.shard),
+            ledgers[index].handover?.isFrozen(name.shard) != true, let end = task.finishedAt,
+            task.id.createdAt >= created,
+            let outcomes = BackupOutcomes.counting(
+                task.id, isSuccess: task.status == .completed, at: end,
+                after: backupOutcomes(of: schedule, created: created, in: ledger))
+        else { return false }
+        // A binding replaces another one only if it expires later.
+        let previous = ledgers[index].primary.state.keys[name]?.until ?? now
+        let until = max(now + Limits.backupOutcomeRetention, previous + .milliseconds(10))
+        let body = BodyDigest(high: UInt64(bitPattern: outcomes.lastSuccess?.milliseconds ?? 0), low: outcomes.failures)
+        record(.bound([KeyBinding(name: name, body: body, task: outcomes.lastTask, until: until)]), in: index)
+        return true
+    }
+
+    private static func key(of schedule: String) -> KeyName {
+        KeyName(key: TaskSpec.reserved + "backup/outcomes", orderingKey: TaskSpec.lane(of: schedule))
+    }
+}
+
+extension Limits {
+    /// How long the outcomes are kept after a schedule's last backup. It covers monthly schedules.
+    fileprivate static let backupOutcomeRetention = Duration.seconds(45 * 86_400)
+}
