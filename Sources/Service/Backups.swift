@@ -39,6 +39,19 @@ public struct RestoreReport: Sendable, Hashable, Codable {
     public var failed = 0
     /// Queues, ascending.
     public var paused: [String] = []
+    // Nodes of Apus 1.2 do not report the following lists.
+    /// The settings that were changed, as kind and name: `queue mail`.
+    public var changed: [String]?
+    /// Queues that are paused in the cluster but not in the backup. A restore never resumes a queue.
+    public var stillPaused: [String]?
+    /// Restored schedules that make backups, and so write to the destination of the original cluster.
+    public var backupSchedules: [String]?
+
+    private enum CodingKeys: String, CodingKey {
+        case settings, keys, tasks, workflows, known, failed, paused, changed
+        case stillPaused = "still_paused"
+        case backupSchedules = "backup_schedules"
+    }
 
     public init() {}
 
@@ -50,7 +63,28 @@ public struct RestoreReport: Sendable, Hashable, Codable {
         known += other.known
         failed += other.failed
         paused = Set(paused + other.paused).sorted()
+        for list in [\Self.changed, \.stillPaused, \.backupSchedules] {
+            self[keyPath: list] = (self[keyPath: list] ?? []) + (other[keyPath: list] ?? [])
+        }
     }
+}
+
+/// What the lines of a backup hold.
+package struct BackupContents: Sendable, Hashable, Codable {
+    /// The names of the settings, by kind.
+    package var settings: [String: [String]] = [:]  // Bound: the settings of one file.
+    /// The number of tasks, by queue and status.
+    package var tasks: [String: [String: Int]] = [:]  // Bound: the queues of one file.
+    package var workflows = 0
+    package var keys = 0
+
+    package init() {}
+}
+
+/// Decodes the lines of a backup without a cluster. Only the server knows their format.
+package protocol BackupDecoder: SendableMetatype {
+    /// - Parameter firstLine: the number that the first of `lines` has in its file.
+    static func add(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents) throws(BackupFailure)
 }
 
 /// Why there is no page, or not all lines were taken in. The same request may be sent again.

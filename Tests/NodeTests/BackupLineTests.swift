@@ -4,6 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire
+import Foundation
 import Testing
 
 @testable import ApusNodeCore
@@ -34,6 +35,24 @@ import Testing
         let lines = try BackupLines(try file(), epoch: Instant(nanoseconds: -200))
         #expect(lines.items.map(\.entry) == [.task(record(due: Instant(nanoseconds: 300)))])
         #expect(lines.items.map(\.ledger) == [LedgerID(3)] && lines.settings.map(\.name) == ["mail"])
+    }
+
+    /// Apus 1.2 wrote the task that was making the backup into the file.
+    @Test func anOpenBackupTaskIsNeitherWrittenNorRestored() throws {
+        let spec = TaskSpec(type: TaskSpec.backupType)
+        let task = BackupEntry.task(
+            TaskRecord(Acceptance(id: id, spec: spec, enqueuedAt: .zero, due: nil, expires: nil)))
+        var current = writer()
+        current.add(task, of: LedgerID(1))
+        #expect(current.cursor.counts.tasks == 0)
+        var data = ByteWriter(now: .zero, reserving: 256)
+        data.uint16(Format.current)
+        data.clusterID(cluster)
+        data.ledgerID(LedgerID(1))
+        data.backupEntry(task)
+        let line = #"{"kind":"task","data":"\#(Data(data.sealed).base64EncodedString())"}"#
+        let lines = try BackupLines(Array(line.utf8), epoch: .zero)
+        #expect(lines.items.isEmpty && lines.skippedTasks == 1)
     }
 
     @Test func noLineChangesWhoIsLetIn() {

@@ -86,7 +86,11 @@ extension API {
 }
 
 private struct RestoredDocument: JSONWritable {
-    private enum Key: String, CodingKey { case settings, keys, tasks, workflows, known, failed, paused }
+    private enum Key: String, CodingKey {
+        case settings, keys, tasks, workflows, known, failed, paused, changed
+        case stillPaused = "still_paused"
+        case backupSchedules = "backup_schedules"
+    }
 
     let report: RestoreReport
 
@@ -99,6 +103,9 @@ private struct RestoredDocument: JSONWritable {
             $0.put(.known, report.known)
             $0.put(.failed, report.failed)
             $0.put(.paused, report.paused)
+            $0.put(.changed, report.changed ?? [])
+            $0.put(.stillPaused, report.stillPaused ?? [])
+            $0.put(.backupSchedules, report.backupSchedules ?? [])
         }
     }
 }
@@ -129,6 +136,10 @@ extension Schemas {
             "workflows": count, "known": described(count, "Tasks and workflows that were passed over."),
             "failed": described(count, "Of tasks: those that were open, and must not run."),
             "paused": described(array(string), "The queues of these lines, if they were to be paused."),
+            "changed": described(array(string), "The kind and name of each changed setting."),
+            "still_paused": described(
+                array(string), "Queues that stay paused, although these lines do not pause them."),
+            "backup_schedules": described(array(string), "The schedules of these lines that make backups."),
         ]),
     ]
 }

@@ -17,17 +17,23 @@ struct BackupLines: Sendable {
 
     private(set) var settings: [BackupSetting] = []
     private(set) var items: [Item] = []
+    /// Files of Apus 1.2 contain the task that made them: see `BackupEntry.isOpenBackupTask`.
+    private(set) var skippedTasks = 0
 
     private struct Line {
         var kind: String?
         var data: String?
+        /// The members that repeat parts of `data` for people.
+        var labels: (name: String?, queue: String?, taskType: String?)
         var numbers: (version: Double?, checksum: Double?)
         var result: Range<Int>?
     }
 
-    /// - Parameter epoch: 1970, on the clock of this node.
-    init(_ bytes: [UInt8], epoch: Instant) throws(BackupFailure) {
-        var (start, number) = (0, 0)
+    /// - Parameters:
+    ///   - epoch: 1970, on the clock of this node.
+    ///   - firstLine: the number of the first line, for error messages.
+    init(_ bytes: [UInt8], epoch: Instant, firstLine: Int = 1) throws(BackupFailure) {
+        var (start, number) = (0, firstLine - 1)
         // Where the file begins, if these lines have that.
         var head: Int?
         while start < bytes.count {
@@ -59,6 +65,9 @@ struct BackupLines: Sendable {
             switch (key, try parser.peek()) {
             case ("kind", .string): line.kind = try parser.string()
             case ("data", .string): line.data = try parser.string()
+            case ("name", .string): line.labels.name = try parser.string()
+            case ("queue", .string): line.labels.queue = try parser.string()
+            case ("task_type", .string): line.labels.taskType = try parser.string()
             case ("version", .number): line.numbers.version = try parser.number()
             case ("crc32", .number): line.numbers.checksum = try parser.number()
             case ("result", _): line.result = try parser.skipValue()
@@ -83,15 +92,22 @@ struct BackupLines: Sendable {
             guard let before else { return nil }
             var checksum = BackupChecksum()
             checksum.update(before)
-            return line.numbers.checksum == Double(checksum.value)
-                ? nil : "has another checksum than the lines before it: some were changed or lost"
+            if line.numbers.checksum == Double(checksum.value) { return nil }
+            let isCRLF = before.dropLast().last == 0x0D
+            return "has another checksum than the lines before it: "
+                + (isCRLF ? "their line endings were changed to CRLF; convert them to LF" : "some were changed or lost")
         case "key", "task", "workflow", "workflow_end":
             return Self.read(line, epoch) { (reader) throws(WireError) in
                 let (cluster, ledger) = (try reader.clusterID(), try reader.ledgerID())
-                items.append(
-                    Item(
-                        entry: try reader.backupEntry(), cluster: cluster, ledger: ledger,
-                        result: line.result.map { bytes[$0] }))
+                let entry = try reader.backupEntry()
+                if entry.isOpenBackupTask {
+                    skippedTasks += 1
+                } else {
+                    items.append(
+                        Item(entry: entry, cluster: cluster, ledger: ledger, result: line.result.map { bytes[$0] }))
+                }
+                return Self.mismatch("queue", line.labels.queue, entry.record?.spec.queue)
+                    ?? Self.mismatch("task_type", line.labels.taskType, entry.record?.spec.type)
             }
         case let kind? where BackupSetting.kinds.contains(kind):
             return Self.read(line, epoch) { (reader) throws(WireError) in
@@ -99,13 +115,23 @@ struct BackupLines: Sendable {
                     throw .invalid("setting")
                 }
                 settings.append(setting)
+                return Self.mismatch("kind", kind, setting.kind)
+                    ?? Self.mismatch("name", line.labels.name, setting.name)
             }
         default: return "has no \"kind\" that this node knows: expected a line as GET /api/export writes it"
         }
     }
 
+    /// Only `data` is restored, so an edited label would be ignored silently.
+    private static func mismatch(_ member: String, _ label: String?, _ encoded: String?) -> String? {
+        guard let label, let encoded, label != encoded else { return nil }
+        return "has the \"\(member)\" \"\(label.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encoded)\": "
+            + "lines of a backup cannot be edited, so undo the edit and make the change in the cluster"
+    }
+
+    /// - Parameter take: returns what is wrong with the decoded data.
     private static func read(
-        _ line: Line, _ epoch: Instant, _ take: (inout ByteReader) throws(WireError) -> Void
+        _ line: Line, _ epoch: Instant, _ take: (inout ByteReader) throws(WireError) -> String?
     ) -> String? {
         guard let data = line.data.flatMap({ Data(base64Encoded: $0) }) else { return "has no \"data\" in base64" }
         do throws(WireError) {
@@ -115,9 +141,9 @@ struct BackupLines: Sendable {
             let format = try head.uint16()
             guard (Format.first + 1...Format.current).contains(format) else { throw .invalid("format") }
             var reader = ByteReader(bytes.dropFirst(2), now: epoch, format: format)
-            try take(&reader)
+            let problem = try take(&reader)
             try reader.finish()
-            return nil
+            return problem
         } catch {
             return "has \"data\" that is damaged, or of a later version (\(error))"
         }

@@ -76,11 +76,20 @@ struct BackupSetting: Sendable {
 
     var needsNewWords: Bool { scheduledTasks.contains(where: \.needsNewWords) }
 
+    var resumesQueue: Bool {
+        if case .queue(_, let fields) = operation { fields.contains(.isPaused(false)) } else { false }
+    }
+
+    var schedules: [ScheduleSettings] {
+        switch operation {
+        case .schedule(let schedule): [schedule]
+        case .app(let app): app.schedules
+        default: []
+        }
+    }
+
     private var scheduledTasks: [TaskSpec] {
-        var schedules: [ScheduleSettings] = []
-        if case .schedule(let schedule) = operation { schedules = [schedule] }
-        if case .app(let app) = operation { schedules = app.schedules }
         // Dropped: a task that cannot be read does not fire, and the report of its schedule says so.
-        return schedules.compactMap { try? TaskSpec(encoded: $0.task) }
+        schedules.compactMap { try? TaskSpec(encoded: $0.task) }
     }
 }

@@ -80,6 +80,7 @@ struct BackupWriter {
 
     /// - Parameter result: the large result of its task, if that can be had.
     mutating func add(_ entry: BackupEntry, of ledger: LedgerID, result: [UInt8]? = nil) {
+        guard !entry.isOpenBackupTask else { return }
         let data = data { [cluster = cursor.cluster] writer in
             writer.clusterID(cluster)
             writer.ledgerID(ledger)
@@ -150,4 +151,9 @@ extension JSONWriter {
         base64.withUnsafeBytes { raw($0) }
         raw("\"".utf8)
     }
+}
+
+extension BackupEntry {
+    /// Such a task is neither written nor restored. It would back up the restored cluster to the destination of the original one.
+    var isOpenBackupTask: Bool { record.map { $0.spec.type == TaskSpec.backupType && !$0.status.isFinal } ?? false }
 }

@@ -29,11 +29,19 @@ extension NodeService {
             _ = try await change(all: report.paused.map { .queue($0, [.isPaused(true)]) })
         }
         let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
-        for setting in settings where setting.kind == "app" {
-            report.settings += try await change(all: [setting.operation(pausing: options.pauses, at: now)])
+        // Somebody has paused these queues since the backup, perhaps because of the incident that led to the restore.
+        let stillPaused = settings.filter { $0.resumesQueue && node.view?.settings.queue($0.name).isPaused == true }
+            .map(\.name)
+        func operation(_ setting: BackupSetting) -> SettingsOperation {
+            setting.operation(pausing: options.pauses || stillPaused.contains(setting.name), at: now)
         }
-        report.settings += try await change(
-            all: settings.filter { $0.kind != "app" }.map { $0.operation(pausing: options.pauses, at: now) })
+        var changed: [SettingsOperation] = []
+        for setting in settings where setting.kind == "app" { changed += try await change(all: [operation(setting)]) }
+        changed += try await change(all: settings.filter { $0.kind != "app" }.map(operation))
+        report.settings = changed.count
+        report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
+        report.stillPaused = options.pauses ? [] : stillPaused
+        report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
         // Each entry may name its workflow, too, and all ids have to fit one question.
         let bound = Bound.backupPart.limited(to: min(node.configuration.tasksPerStep, Limits.partCount / 2))
         for part in lines.items.parts(within: bound, cost: { $0.entry.cost }) {
@@ -41,16 +49,16 @@ extension NodeService {
                 try await restore(part, in: view, isForeign: options.isForeign, &report)
             }
         }
-        let named = lines.items.count { $0.entry.ownID != nil }
+        let named = lines.items.count { $0.entry.ownID != nil } + lines.skippedTasks
         report.known = max(0, named - report.tasks - report.workflows)
         return report
     }
 
     /// Many at a time, so that one view makes them. Those that change nothing are left out.
     ///
-    /// - Returns: how many were made.
-    private func change(all operations: [SettingsOperation]) async throws(BackupFailure) -> Int {
-        guard !operations.isEmpty else { return 0 }
+    /// - Returns: the changes that were made.
+    private func change(all operations: [SettingsOperation]) async throws(BackupFailure) -> [SettingsOperation] {
+        guard !operations.isEmpty else { return [] }
         guard let present = await currentSettings() else {
             throw .unavailable(await unreadiness() ?? "the cluster is changing")
         }
@@ -69,7 +77,7 @@ extension NodeService {
                 }
             }
         }
-        return needed.count
+        return needed
     }
 
     private func restore(

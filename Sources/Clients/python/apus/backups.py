@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import collections.abc
+import contextlib
 import json
 import os
+import pathlib
 import tempfile
 import time
 import typing
@@ -57,27 +59,41 @@ def _last(lines: bytes) -> dict[str, typing.Any]:
 
 def backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only_settings: bool) -> dict[str, typing.Any]:
     cluster = _Lines(nodes, timeout)
-    # Only its owner can read such a file.
-    number, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(path)}.", os.path.dirname(path) or ".")
     try:
-        with open(number, "wb") as file:
+        with _destination(path) as file:
             query = "?only_settings=true" if only_settings else ""
             while True:
                 page = cluster.repeat("GET", "/api/export" + query)
                 file.write(page)
                 if (last := _last(page))["kind"] == "end":
-                    break
+                    return last
                 query = f"?after={last['after']}"
+    finally:
+        cluster.drop()
+
+
+@contextlib.contextmanager
+def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typing.BinaryIO]:
+    """Replaces a regular file once the backup is complete. A rename would destroy a link, a pipe or a device."""
+    if os.path.exists(path) and not os.path.isfile(path):
+        if pathlib.Path(path).is_block_device():
+            raise ValueError(f"{path} is a block device: name a file for the backup")
+        with open(path, "wb") as file:
+            yield file
+        return
+    target = os.path.realpath(path)
+    # Only its owner can read such a file.
+    number, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(target)}.", os.path.dirname(target))
+    try:
+        with open(number, "wb") as file:
+            yield file
             file.flush()
             os.fsync(number)
-        os.replace(temporary, path)
+        os.replace(temporary, target)
     except BaseException:
         os.unlink(temporary)
         raise
-    finally:
-        cluster.drop()
-    _sync_folder(path)
-    return last
+    _sync_folder(target)
 
 
 def _sync_folder(path: str | os.PathLike[str]) -> None:
@@ -94,10 +110,17 @@ def _sync_folder(path: str | os.PathLike[str]) -> None:
         apus.log.warning("%s is written, but a loss of power may still take it: %s", path, error)
 
 
+def _lines(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
+    """The lines as they were written, without the byte order mark, CRLF and blank lines that an editor may have added."""
+    for line in file:
+        if content := line.removeprefix(b"\xef\xbb\xbf").rstrip():
+            yield content + b"\n"
+
+
 def _require_whole(file: typing.BinaryIO) -> None:
     """Half a backup looks like a whole one of a smaller cluster."""
     checksum, last = 0, b""
-    for line in file:
+    for line in _lines(file):
         checksum, last = zlib.crc32(last, checksum), line
     if (end := _last(last)).get("kind") != "end":
         raise ValueError(f"{file.name} lacks the last line of a backup: it was cut off, or is none. Nothing was changed")
@@ -108,7 +131,7 @@ def _require_whole(file: typing.BinaryIO) -> None:
 
 def _parts(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
     part = bytearray()
-    for line in file:
+    for line in _lines(file):
         if part and len(part) + len(line) > _PART_BYTES:
             yield bytes(part)
             part.clear()

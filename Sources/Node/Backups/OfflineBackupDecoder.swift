@@ -1,0 +1,20 @@
+import ApusPrimitives
+package import ApusService
+import ApusTaskLedger
+
+/// Decodes a backup exactly as a restore does, for `apus restore --dry-run`.
+package enum OfflineBackupDecoder: BackupDecoder {
+    package static func add(_ lines: [UInt8], firstLine: Int, to contents: inout BackupContents) throws(BackupFailure) {
+        let lines = try BackupLines(lines, epoch: .zero, firstLine: firstLine)
+        for setting in lines.settings { contents.settings[setting.kind, default: []].append(setting.name) }
+        for item in lines.items {
+            switch item.entry {
+            case .task(let task), .step(let task):
+                contents.tasks[task.spec.queue, default: [:]][task.status.name, default: 0] += 1
+            case .key: contents.keys += 1
+            case .opening: contents.workflows += 1
+            case .closing: break
+            }
+        }
+    }
+}
