@@ -1,5 +1,6 @@
 import ApusCChild
 import ApusCommand
+import ApusNodeCore
 import ApusPrimitives
 import ArgumentParser
 import Dispatch
@@ -26,7 +27,7 @@ struct Apus: AsyncParsableCommand {
         usage: "apus <verb> [<arguments>]; in the repository: ./cluster <verb>", version: "apus \(Release.version)",
         groupedSubcommands: [
             CommandGroup(name: "A cluster on this machine:", subcommands: Commands.local(validator: NodeSettings.self)),
-            CommandGroup(name: "Any cluster:", subcommands: Commands.client),
+            CommandGroup(name: "Any cluster:", subcommands: Commands.client(decoder: OfflineBackupDecoder.self)),
             CommandGroup(name: "One node:", subcommands: [NodeVerb.self, JournalVerb.self]),
         ])
 
@@ -61,13 +62,20 @@ struct Apus: AsyncParsableCommand {
             complain(error.description)
             Foundation.exit(1)
         } catch {
-            exit(withError: error)
+            let code = exitCode(for: error)
+            // Help and completion scripts. Other messages may quote arguments or responses.
+            if code == .success { exit(withError: error) }
+            let message = fullMessage(for: error)
+            if !message.isEmpty { sayToStandardError(message, indent: "") }
+            Foundation.exit(code.rawValue)
         }
     }
 }
 
 extension NodeSettings: NodeSettingsValidator {
     static func validate(_ flags: [NodeSetting: String]) throws(SettingsError) {
-        _ = try NodeSettings(SettingSources(flags: flags), processors: 1)
+        _ = try NodeSettings(
+            SettingSources(flags: flags, environment: ProcessInfo.processInfo.environment.filter { $0.key == "HOME" }),
+            processors: 1)
     }
 }

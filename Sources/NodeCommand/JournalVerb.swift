@@ -25,7 +25,7 @@ struct JournalVerb: ParsableCommand {
             defer { folder.lock.release() }
             let inspection = try folder.inspect()
             let unreadable = folder.unreadable(inspection)
-            say(inspection.text(unreadable: unreadable.map(\.text)), terminator: "")
+            say(paragraph: inspection.text(unreadable: unreadable.map(\.text)).trimmed)
             if inspection.refusal != nil || !unreadable.isEmpty { throw ExitCode(1) }
         }
     }
@@ -47,12 +47,12 @@ struct JournalVerb: ParsableCommand {
             defer { folder.lock.release() }
             let inspection = try folder.inspect()
             let unreadable = folder.unreadable(inspection)
-            say(inspection.text(unreadable: unreadable.map(\.text)))
+            say(paragraph: inspection.text(unreadable: unreadable.map(\.text)))
             let void = try StoredNode.void(in: folder.volume)
             if unreadable.contains(where: { $0.segment > 0 }), void.isEmpty { return try leaveOut(unreadable, folder) }
             guard !inspection.segments.isEmpty || !void.isEmpty else { return say("There is nothing to set aside.") }
             guard yes else {
-                say(explanation(folder, isIntact: inspection.refusal == nil && unreadable.isEmpty))
+                say(paragraph: explanation(folder, isIntact: inspection.refusal == nil && unreadable.isEmpty))
                 throw ExitCode(1)
             }
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
@@ -66,11 +66,11 @@ struct JournalVerb: ParsableCommand {
             let (name, count) = (folder.owner.name, records.count)
             guard yes else {
                 say(
-                    """
-                    Repairing has \(name) go on without \(count == 1 ? "that record" : "these \(count) records"): what only they told is
-                    lost, and everything else is kept. The copies of other nodes count before those that are here. If one
-                    of them has the same ledger, do not repair: \(name) gets that copy by itself. Else say it again with --yes.
-                    """)
+                    paragraph: """
+                        Repairing has \(name) go on without \(count == 1 ? "that record" : "these \(count) records"): what only they told is
+                        lost, and everything else is kept. The copies of other nodes count before those that are here. If one
+                        of them has the same ledger, do not repair: \(name) gets that copy by itself. Else say it again with --yes.
+                        """)
                 throw ExitCode(1)
             }
             // Behind a record there may be the next one of the same ledger.

@@ -7,7 +7,7 @@ import Testing
 @Suite struct ScreenTests {
     @Test(arguments: [
         ("abc", 3, "abc"), ("abcd", 3, "ab…"), ("abcd", 0, ""),
-        ("\u{1B}[31mabcd\u{1B}[0m", 3, "\u{1B}[31mab…\u{1B}[0m"),
+        ("\u{1B}[31mabcd\u{1B}[0m", 3, "\u{1B}[31mab…\(colorPrefix)0m"),
         ("\u{1B}[31mabc\u{1B}[0m", 3, "\u{1B}[31mabc\u{1B}[0m"), ("日本語", 6, "日本語"), ("日本語", 5, "日本…"),
         ("日本語", 4, "日…"), ("e\u{301}e\u{301}", 2, "e\u{301}e\u{301}"),
     ])
@@ -103,9 +103,5 @@ import Testing
         #expect(screen.lines == ["$ status --watch", "event", "0", "1", "2", "3", ""])
         #expect(!block.redrawn(["x"], columns: 20, rows: 5).contains("\u{1B}[2J"), "nothing is cleared")
         #expect(block.redrawn(["x"], columns: 12, rows: 5).contains("\u{1B}[2J"), "the terminal has folded the lines")
-    }
-
-    @Test func textOfOthersMovesNoCursor() {
-        #expect(printable("a\u{1B}[2Jb\u{9B}c\r\nd") == "a\\u{1b}[2Jb\\u{9b}c\\u{d}\n    d")
     }
 }

@@ -154,7 +154,7 @@ struct StatusReportTests {
     @Test func coloursOnlyWhereTheyAreWanted() throws {
         let report = StatusReport(cluster: try document(), local: nil, now: Self.now)
         #expect(!lines(report).joined().contains("\u{1B}"))
-        #expect(lines(report, isColoured: true).joined().contains("\u{1B}[32malive\u{1B}[0m"))
+        #expect(lines(report, isColoured: true).map { rendered($0) }.joined().contains("\u{1B}[32malive\u{1B}[0m"))
         #expect(!Terminal(descriptor: STDOUT_FILENO, environment: ["NO_COLOR": "1", "TERM": "xterm"]).isColoured)
     }
 

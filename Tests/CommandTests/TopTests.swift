@@ -231,7 +231,7 @@ import Testing
         var data = try data()
         data.now = 7
         data.problem = "no node answers"
-        let lines = lines(data, &state, isColoured: true)
+        let lines = lines(data, &state, isColoured: true).map { rendered($0) }
         #expect(lines[0].contains("\u{1B}[31m7.0 s old"))
         #expect(lines[5].hasPrefix("\u{1B}[90m"))
         #expect(lines.last?.contains("no node answers") == true)

@@ -10,8 +10,12 @@ struct ChangeOptions: ParsableArguments {
 
     /// - Parameter sentence: for people.
     func say(_ answer: ClusterClient.Answer, _ sentence: @autoclosure () -> String) {
-        let text = json ? String(decoding: answer.body, as: UTF8.self) : sentence()
-        if !text.isEmpty { ApusCommand.say(text) }
+        say(answer, lines: json ? [] : [sentence()].filter { !$0.isEmpty })
+    }
+
+    func say(_ answer: ClusterClient.Answer, lines: [String]) {
+        guard json else { return ApusCommand.say(lines) }
+        if !answer.body.isEmpty { ApusCommand.say(json: answer.body) }
     }
 }
 

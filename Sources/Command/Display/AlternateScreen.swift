@@ -54,7 +54,6 @@ enum AlternateScreen {
 
     /// A frame: over the one before, line by line, in one piece.
     static func show(_ lines: [String]) {
-        writeWhole(
-            Array(("\u{1B}[H" + lines.map { $0 + "\u{1B}[K" }.joined(separator: "\r\n")).utf8), to: STDOUT_FILENO)
+        writeToOutput("\u{1B}[H" + lines.map { rendered($0) + "\u{1B}[K" }.joined(separator: "\r\n"))
     }
 }

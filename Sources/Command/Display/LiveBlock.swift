@@ -17,8 +17,10 @@ struct LiveBlock {
         if height > 0, columns != self.columns { text = "\u{1B}[H\u{1B}[2J" }
         self.columns = columns
         // The last column stays empty: a terminal may erase it with the rest, and the last row has the cursor.
-        let shown = lines.prefix(max(1, rows - 1)).map { ScreenText.clipped($0, to: columns - 1) }
-        for line in above.map({ ScreenText.clipped($0, to: columns - 1) }) + shown { text += line + "\u{1B}[K\n" }
+        let shown = lines.prefix(max(1, rows - 1))
+        for line in above + shown {
+            text += rendered(ScreenText.clipped(printable(line), to: columns - 1)) + "\u{1B}[K\n"
+        }
         height = shown.count
         return text + "\u{1B}[J"
     }

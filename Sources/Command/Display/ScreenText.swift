@@ -9,7 +9,7 @@ enum ScreenText {
         // The ellipsis takes the place of what would have to go in any case.
         let (shorter, _) = width >= columns ? measure(text, upTo: max(0, columns - 1)) : (end, width)
         let kept = String(text.unicodeScalars[..<shorter])
-        return kept + (columns > 0 ? "…" : "") + (kept.contains("\u{1B}") ? "\u{1B}[0m" : "")
+        return kept + (columns > 0 ? "…" : "") + (kept.utf8.contains(0x1B) ? colorPrefix + "0m" : "")
     }
 
     /// Padded or clipped to exactly so many columns.

@@ -279,7 +279,7 @@ private func yesOrNo(_ value: Bool?) -> String { value.map { $0 ? "yes" : "no" }
 func wrapped(_ text: String, width: Int?) -> [String] {
     guard let width else { return [text] }
     var lines = [""]
-    for word in text.split(separator: " ") {
+    for word in printable(text).split(separator: " ") {
         let line = lines[lines.count - 1]
         if line.isEmpty {
             lines[lines.count - 1] = String(word)

@@ -27,7 +27,7 @@ package struct Table {
         var colour: Terminal.Colour?
 
         package init(_ text: String, _ colour: Terminal.Colour? = nil) {
-            self.text = text
+            self.text = printable(text)
             self.colour = colour
         }
 

@@ -61,10 +61,19 @@ struct TaskReport {
             fields.append(
                 (
                     "error",
-                    terminal.paint("\(error.type): \(error.message)", .red) + (error.isRetryable ? "" : " (final)")
+                    terminal.paint("\(printable(error.type)): \(error.message)", .red)
+                        + (error.isRetryable ? "" : " (final)")
                 ))
         }
-        return fields.map { $0.0.padding(toLength: 10, withPad: " ", startingAt: 0) + $0.1 }
+        return fields.flatMap { name, value in
+            // Stack traces and formatted JSON keep their lines, indented so that none can pass for a field.
+            let lines =
+                ["payload", "result", "error"].contains(name)
+                ? value.replacing("\t", with: "    ").split { $0 == "\n" || $0 == "\r\n" }.map(String.init) : [value]
+            return lines.enumerated().map {
+                ($0 == 0 ? name : "").padding(toLength: 10, withPad: " ", startingAt: 0) + $1
+            }
+        }
     }
 
     private func span(_ from: Timestamp, _ to: Timestamp) -> String {

@@ -41,14 +41,8 @@ package struct Terminal: Sendable {
 
     func paint(_ text: String, _ colour: Colour?) -> String {
         guard isColoured, let colour else { return text }
-        return "\u{1B}[\(colour.rawValue)m\(text)\u{1B}[0m"
+        return "\(colorPrefix)\(colour.rawValue)m\(text)\(colorPrefix)0m"
     }
-}
-
-/// Writes at once, also into a pipe.
-package func say(_ text: String, terminator: String = "\n") {
-    print(text, terminator: terminator)
-    fflush(nil)
 }
 
 /// Whether the reader of the output has gone, as `head` does.
@@ -69,7 +63,7 @@ actor Progress {
         guard text != last else { return }
         last = text
         if terminal.isInteractive {
-            say("\r\u{1B}[K" + text, terminator: "")
+            say(inPlace: text)
             isOpen = true
         } else {
             say(text)

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import Logging
 
 /// One event of a node's log as one line of JSON.
@@ -31,7 +32,7 @@ struct JSONLogLine {
         members += values.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
         var json = JSONWriter()
         json.object(members.map { (key: Self.bounded($0.0), value: Self.bounded($0.1)) })
-        text = String(decoding: json.bytes, as: UTF8.self) + "\n"
+        text = printable(json: String(decoding: json.bytes, as: UTF8.self)) + "\n"
     }
 
     /// As much of the text as fits, with an ellipsis for what does not.
@@ -53,8 +54,7 @@ struct JSONLogLine {
     private static func written(_ scalar: Unicode.Scalar) -> Int {
         switch scalar {
         case "\"", "\\", "\u{08}", "\t", "\n", "\u{0C}", "\r": 2
-        case "\u{00}"..."\u{1F}": 6
-        default: UTF8.width(scalar)
+        default: ControlCharacters.contains(scalar) ? 6 : UTF8.width(scalar)
         }
     }
 }

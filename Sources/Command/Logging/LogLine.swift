@@ -42,13 +42,13 @@ struct LogLine {
             })
     }
 
-    /// One line, unless the message or a value has several.
+    /// One line, unless the message or a value has several. Control characters are escaped.
     func text(terminal: Terminal) -> String {
         let name = level.padding(toLength: 8, withPad: " ", startingAt: 0)
-        let fields = rest.map { " " + terminal.paint("\($0.key)=", .grey) + printable($0.value) }.joined()
-        let source = node.isEmpty ? "" : printable(node) + ": "
-        return "\(LocalTime.text(time)) \(terminal.paint(name, colour)) \(source)\(printable(message))"
-            + (fields.isEmpty ? "" : " " + fields)
+        let fields = rest.map { " " + terminal.paint("\($0.key)=", .grey) + $0.value }.joined()
+        let source = node.isEmpty ? "" : node + ": "
+        let line = "\(LocalTime.text(time)) \(terminal.paint(name, colour)) \(source)\(message)"
+        return rendered(line + (fields.isEmpty ? "" : " " + fields), lineEnd: "\n    ")
     }
 
     private var colour: Terminal.Colour? {
@@ -59,17 +59,4 @@ struct LogLine {
         default: nil
         }
     }
-}
-
-/// Text of others, for a terminal: nothing in it moves the cursor or changes colours.
-func printable(_ text: String, lineEnd: String = "\n    ") -> String {
-    var safe = ""
-    for scalar in text.unicodeScalars {
-        switch scalar {
-        case "\n": safe += lineEnd
-        case "\u{0}"..."\u{1F}", "\u{7F}"..."\u{9F}": safe += "\\u{\(String(scalar.value, radix: 16))}"
-        default: safe.unicodeScalars.append(scalar)
-        }
-    }
-    return safe
 }

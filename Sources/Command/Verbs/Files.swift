@@ -57,7 +57,7 @@ struct Download: AsyncParsableCommand {
             .get, "/api/files/\(try taskID(id))", to: try await client.client().living(), limit: .seconds(120))
         guard answer.status == 200 else { throw answer.problem }
         do {
-            if file == "-" { return try FileHandle.standardOutput.write(contentsOf: Data(answer.body)) }
+            if file == "-" { return try rawOutput.write(contentsOf: Data(answer.body)) }
             try Data(answer.body).write(to: URL(filePath: file))
         } catch {
             throw CommandFailure("\(file) cannot be written: \(error.localizedDescription)")

@@ -68,8 +68,8 @@ extension Queues {
 
         func run() async throws {
             let (queues, answer) = try await client.client().ask(.get, "/api/queues", as: QueuesDocument.self)
-            if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-            say(Self.lines(of: queues, terminal: .output).joined(separator: "\n"))
+            if json { return say(json: answer.body) }
+            say(Self.lines(of: queues, terminal: .output))
         }
 
         private static func rounded(_ value: Double) -> String {

@@ -41,8 +41,8 @@ extension Schedule {
         func run() async throws {
             let (schedules, answer) = try await client.client().ask(
                 .get, "/api/schedules", as: SchedulesDocument.self)
-            if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-            say(Self.lines(of: schedules, terminal: .output).joined(separator: "\n"))
+            if json { return say(json: answer.body) }
+            say(Self.lines(of: schedules, terminal: .output))
         }
 
         static func lines(of schedules: SchedulesDocument, terminal: Terminal) -> [String] {
@@ -79,8 +79,8 @@ extension Schedule {
         func run() async throws {
             let (schedule, answer) = try await client.client().ask(
                 .get, try Schedule.path(of: name), as: ScheduleDocument.self)
-            if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-            say(ScheduleText(schedule: schedule).lines.joined(separator: "\n"))
+            if json { return say(json: answer.body) }
+            say(ScheduleText(schedule: schedule).lines)
         }
     }
 

@@ -91,7 +91,7 @@ extension TokenVerb {
 
         func run() async throws {
             let (document, answer) = try await client.client().ask(.get, "/api/tokens", as: TokensDocument.self)
-            if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+            if json { return say(json: answer.body) }
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
             let titles = ["token", "scopes", "queues", "types", "rate", LocalTime.title("expires", nil)]
             var table = Table(columns: titles.map { .init(title: $0) })
@@ -104,7 +104,7 @@ extension TokenVerb {
                 table.rows.append(cells.map { Table.Cell(clipped($0, 63)) })
             }
             let lines = table.lines(width: Terminal.output.columns ?? 120, terminal: .output)
-            say(document.tokens.isEmpty ? "there are no tokens" : lines.joined(separator: "\n"))
+            say(document.tokens.isEmpty ? ["there are no tokens"] : lines)
             say(TokenVerb.sentence(isRequired: document.required))
         }
     }

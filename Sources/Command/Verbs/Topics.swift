@@ -32,7 +32,7 @@ struct Publish: AsyncParsableCommand {
         let (message, answer) = try await client.client().ask(
             .post, "/api/topics/\(try pathStep(topic, "topic"))",
             body: JSONWriter.bytes(of: JSONValue.object(fields)), limit: .seconds(30), as: PublishedDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         guard let id = message.id else { return say("nobody has subscribed to \(topic)") }
         say("\(id)  \(message.tasks.count == 1 ? "1 task" : "\(message.tasks.count) tasks")")
         for task in message.tasks { say("  \(task.id)  \(task.subscription)") }
@@ -67,7 +67,7 @@ extension Subscriptions {
         func run() async throws {
             let (document, answer) = try await client.client().ask(
                 .get, "/api/subscriptions", as: SubscriptionsDocument.self)
-            if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+            if json { return say(json: answer.body) }
             guard !document.subscriptions.isEmpty else { return say("there are no subscriptions") }
             var table = Table(columns: [.init(title: "subscription"), .init(title: "topic"), .init(title: "task")])
             for subscription in document.subscriptions {
@@ -76,7 +76,7 @@ extension Subscriptions {
                     Table.Cell(clipped(subscription.task.text, 60)),
                 ])
             }
-            say(table.lines(width: Terminal.output.columns ?? 120, terminal: .output).joined(separator: "\n"))
+            say(table.lines(width: Terminal.output.columns ?? 120, terminal: .output))
         }
     }
 

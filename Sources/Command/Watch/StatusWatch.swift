@@ -30,7 +30,7 @@ struct StatusWatch {
             let report = StatusReport(cluster: cluster, queues: await queues, local: local)
             let terminal = Terminal(descriptor: STDOUT_FILENO)
             guard !isOutputClosed() else { return }
-            writeWhole(Array(page.redrawn(report, isWide: isWide, terminal: terminal).utf8), to: STDOUT_FILENO)
+            writeToOutput(page.redrawn(report, isWide: isWide, terminal: terminal))
             try await Task.sleep(for: Self.rest)
         }
     }

@@ -1,4 +1,3 @@
-import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ArgumentParser
@@ -29,31 +28,12 @@ struct Backup: AsyncParsableCommand {
 
     func run() async throws {
         var nodes = PatientClient(try client.client())
-        let end: BackupFile.LastLine
-        if let file, file != "-" {
-            let temporary = "\(file).\(getpid()).tmp"
-            let number = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-            guard number >= 0 else {
-                throw CommandFailure("\(file) cannot be written: \(String(cString: strerror(errno)))")
-            }
-            defer { unlink(temporary) }
-            end = try await copy(from: &nodes, to: FileHandle(fileDescriptor: number, closeOnDealloc: false))
-            guard fsync(number) == 0, close(number) == 0, rename(temporary, file) == 0 else {
-                throw CommandFailure("\(file) cannot be written: \(String(cString: strerror(errno)))")
-            }
-            do throws(SystemError) {
-                try DurableFile.syncDirectory(of: file)
-            } catch {
-                StandardError.write("\(file) is written, but a loss of power may still take it: \(error)\n")
-            }
-        } else {
-            end = try await copy(from: &nodes, to: .standardOutput)
-        }
+        let end = try await BackupDestination.write(to: file ?? "-") { try await copy(from: &nodes, to: $0) }
         let missing = end.missingResults ?? 0
-        StandardError.write(
+        sayToStandardError(
             "backed up \(end.tasks ?? 0) tasks, \(end.workflows ?? 0) workflows, \(end.keys ?? 0) keys and "
                 + "\(end.settings ?? 0) settings"
-                + (missing > 0 ? "; \(missing) large results are lost, or too large for a line" : "") + "\n")
+                + (missing > 0 ? "; \(missing) large results are lost, or too large for a line" : ""))
     }
 
     private func copy(from nodes: inout PatientClient, to output: FileHandle) async throws -> BackupFile.LastLine {

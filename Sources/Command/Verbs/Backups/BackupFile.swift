@@ -13,6 +13,9 @@ struct BackupFile {
         var workflows: Int?
         var missingResults: Int?
         var crc32: UInt32?
+        /// Only the first line has these.
+        var cluster: String?
+        var startedAt: String?
     }
 
     let path: String
@@ -21,31 +24,68 @@ struct BackupFile {
     /// What is sent in one request, unless a single line is longer.
     private static let partBytes = 1 << 20
 
+    /// Undoes what editors and transfers do to text files: a byte order mark, UTF-16, CRLF, and blank lines at the end.
     init(_ path: String) throws(CommandFailure) {
-        self.path = path
+        self.path = TextFile.name(of: path)
+        let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
+        var status = stat()
+        guard descriptor >= 0, fstat(descriptor, &status) == 0 else {
+            throw CommandFailure("\(path) cannot be read: \(String(cString: strerror(errno)))")
+        }
+        let input = FileHandle(fileDescriptor: descriptor, closeOnDealloc: path != "-")
+        let contents: Data
         do {
-            bytes =
-                path == "-"
-                ? try FileHandle.standardInput.readToEnd() ?? Data()
+            // A pipe cannot be mapped.
+            contents =
+                path == "-" || status.st_mode & S_IFMT == S_IFIFO
+                ? try input.readToEnd() ?? Data()
                 : try Data(contentsOf: URL(fileURLWithPath: path), options: .alwaysMapped)
         } catch {
             throw CommandFailure("\(path) cannot be read: \(error.localizedDescription)")
         }
+        guard !contents.starts(with: [0x1F, 0x8B]) else {
+            throw CommandFailure("\(self.path) is compressed with gzip: decompress it first, or pipe `zcat` into -")
+        }
+        let text = TextFile.utf8(contents)
+        bytes = text[..<(text.lastIndex { $0 > 0x20 }.map { $0 + 1 } ?? text.startIndex)]
     }
 
-    /// Whole lines.
+    var hasCRLF: Bool { bytes.prefix { $0 != 0x0A }.last == 0x0D }
+
+    /// Whole lines, each with its LF.
     var parts: some Sequence<[UInt8]> {
-        sequence(state: 0) { [bytes] start -> [UInt8]? in
-            guard start < bytes.count else { return nil }
-            let cut = min(start + Self.partBytes, bytes.count)
-            let end = bytes[start..<cut].lastIndex(of: 0x0A) ?? bytes[cut...].firstIndex(of: 0x0A) ?? bytes.count - 1
-            defer { start = end + 1 }
-            return [UInt8](bytes[start...end])
+        sequence(state: bytes.startIndex) { [bytes] start -> [UInt8]? in
+            guard start < bytes.endIndex else { return nil }
+            let cut = start + Self.partBytes
+            let end =
+                cut < bytes.endIndex
+                ? bytes[start..<cut].lastIndex(of: 0x0A) ?? bytes[cut...].firstIndex(of: 0x0A) : nil
+            defer { start = (end ?? bytes.endIndex) + 1 }
+            return BackupText.withoutCarriageReturns([UInt8](bytes[start..<(end ?? bytes.endIndex)]) + [0x0A])
         }
     }
 
+    var firstLine: LastLine? { LastLine(of: [UInt8](bytes.prefix { $0 != 0x0A })[...]) }
+
+    /// Describes the first line that is not JSON, with its position.
+    var syntaxError: String? {
+        var line = 1
+        for part in parts {
+            if let (offset, reason) = BackupText.syntaxError(in: part) {
+                return TextFile.syntaxError(reason, at: offset, in: part, of: path, firstLine: line)
+            }
+            line += BackupText.lineCount(of: part)
+        }
+        return nil
+    }
+
     /// Half a backup looks like a whole one of a smaller cluster.
-    func requireWhole() throws(CommandFailure) {
+    ///
+    /// - Returns: the last line.
+    @discardableResult func requireWhole() throws(CommandFailure) -> LastLine {
+        func failure(_ reason: String) -> CommandFailure {
+            CommandFailure("\(path) \(reason). Nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
+        }
         var checksum = BackupChecksum()
         var last: [UInt8] = []
         for part in parts {
@@ -53,14 +93,13 @@ struct BackupFile {
             last = part
         }
         guard let end = LastLine(of: last[...]), end.kind == "end" else {
-            throw CommandFailure(
-                "\(path) lacks the last line of a backup: it was cut off, or is none. Nothing was changed")
+            throw failure("lacks the last line of a backup: it was cut off, or is none")
         }
         checksum.update(last[..<LastLine.start(in: last[...])])
         guard checksum.value == end.crc32 else {
-            throw CommandFailure(
-                "\(path) has another checksum than its last line says: it is damaged. Nothing was changed")
+            throw failure("has another checksum than its last line says: it is damaged, or was edited")
         }
+        return end
     }
 }
 

@@ -49,7 +49,7 @@ struct Drill: AsyncParsableCommand {
             DrillRun.Settings(seed: seed, interval: interval), home: home, nodes: state.nodes, slots: slots
         ) { line in
             await progress.end()
-            say(line)
+            say(paragraph: line)
         }
         try await work(drill, length, progress)
         try await drill.mend()
@@ -58,7 +58,7 @@ struct Drill: AsyncParsableCommand {
         let report = try await drill.finish(patience: Self.patience)
         await progress.end()
         say("")
-        say(report.lines(terminal: .output).joined(separator: "\n"))
+        say(report.lines(terminal: .output))
         if report.exitCode != 0 { throw ExitCode(report.exitCode) }
     }
 

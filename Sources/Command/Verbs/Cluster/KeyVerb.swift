@@ -45,7 +45,7 @@ struct KeyVerb: AsyncParsableCommand {
                 [KeyVerb.standing(document), ""] + table.lines(width: nil, terminal: .output) + [
                     "", asCalled(document.advice),
                 ]
-            options.say(answer, lines.joined(separator: "\n"))
+            options.say(answer, lines: lines)
         }
     }
 
@@ -69,7 +69,8 @@ struct KeyVerb: AsyncParsableCommand {
     private static func change(_ verb: String, _ options: ChangeOptions) async throws {
         let (document, answer) = try await options.cluster.client().ask(
             .post, "/api/cluster/key/" + verb, limit: .seconds(30), as: KeyDocument.self)
-        options.say(answer, standing(document))
+        // The advice says so if the HTTP API is still open.
+        options.say(answer, lines: [standing(document)] + (document.required ? [asCalled(document.advice)] : []))
     }
 
     private static func standing(_ document: KeyDocument) -> String {

@@ -36,14 +36,12 @@ struct Logs: ParsableCommand {
     }
 
     private static func show(_ lines: [ArraySlice<UInt8>]) {
-        var output: [UInt8] = []
         for line in lines {
             if let event = LogLine(line) {
-                output += Array((event.text(terminal: .output) + "\n").utf8)
+                writeToOutput(event.text(terminal: .output) + "\n")
             } else {
-                output += line
+                say(String(decoding: line.last == 0x0A ? line.dropLast() : line, as: UTF8.self))
             }
         }
-        writeWhole(output, to: STDOUT_FILENO)
     }
 }

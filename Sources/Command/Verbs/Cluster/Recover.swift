@@ -29,26 +29,17 @@ struct Recover: AsyncParsableCommand {
         let nodes = try client.client()
         let (report, body, url) = try await best(nodes)
         guard report.isNeeded || giveUp && !report.lostLedgers.isEmpty else {
-            say(
-                json
-                    ? String(decoding: body, as: UTF8.self)
-                    : RecoveryText(report: report).healthy.joined(separator: "\n"))
+            if json { say(json: body) } else { say(RecoveryText(report: report).healthy) }
             return
         }
         guard yes else {
-            say(
-                json
-                    ? String(decoding: body, as: UTF8.self) : RecoveryText(report: report).lines.joined(separator: "\n")
-            )
+            if json { say(json: body) } else { say(RecoveryText(report: report).lines) }
             throw ExitCode(1)
         }
         let path = "/api/cluster/recover" + (giveUp ? "?give_up=true" : "")
         let answer = try await ClusterClient.send(.post, path, to: url, limit: .seconds(30))
         let forced = try answer.document(as: RecoveryDocument.self)
-        say(
-            json
-                ? String(decoding: answer.body, as: UTF8.self)
-                : RecoveryText(report: forced).done.joined(separator: "\n"))
+        if json { say(json: answer.body) } else { say(RecoveryText(report: forced).done) }
     }
 
     /// The report of the node that would lose least: each knows only the copies of those that it reaches.

@@ -39,19 +39,19 @@ struct Status: AsyncParsableCommand {
         let nodes = try client.client()
         if json {
             guard let answer = try await Self.answer(nodes) else { throw Self.unreachable(nodes) }
-            say(String(decoding: answer.body, as: UTF8.self))
+            say(json: answer.body)
             let document = try answer.document(as: ClusterDocument.self)
             return StatusReport(cluster: document, local: local).exitCode
         }
         let report = try await Self.report(nodes, local: local)
-        say(report.lines(isWide: wide, terminal: .output).joined(separator: "\n"))
+        say(report.lines(isWide: wide, terminal: .output))
         return report.exitCode
     }
 
     /// After `up`.
     static func printOnce(_ client: ClusterClient, local: ClusterState) async throws {
         let report = try await report(client, local: local)
-        say(report.lines(isWide: false, terminal: .output).joined(separator: "\n"))
+        say(report.lines(isWide: false, terminal: .output))
     }
 
     private static func report(_ client: ClusterClient, local: ClusterState?) async throws -> StatusReport {

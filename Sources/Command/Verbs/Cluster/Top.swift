@@ -32,7 +32,7 @@ struct Top: AsyncParsableCommand {
             try await Task.sleep(for: .seconds(1))
             history.add(try await TopMoment.fetch(client, at: 1))
         }
-        say(TopTable(history, by: by ?? .type).plain.lines(width: nil, terminal: .output).joined(separator: "\n"))
+        say(TopTable(history, by: by ?? .type).plain.lines(width: nil, terminal: .output))
     }
 }
 

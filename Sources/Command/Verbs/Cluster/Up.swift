@@ -178,6 +178,6 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         }
         await progress.end()
         let names = fresh.map { "\($0.name) \($0.url)" }.joined(separator: ", ")
-        say("ready after \(shown(ContinuousClock.now - begin)): \(names)\n")
+        say(["ready after \(shown(ContinuousClock.now - begin)): \(names)", ""])
     }
 }

@@ -14,7 +14,7 @@ struct Workers: AsyncParsableCommand {
 
     func run() async throws {
         let (workers, answer) = try await client.client().ask(.get, "/api/workers", as: WorkersDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         var table = Table(columns: [
             .init(title: "node"), .init(title: "slot", isRightAligned: true), .init(title: "task"),
             .init(title: "type"),
@@ -37,7 +37,7 @@ struct Workers: AsyncParsableCommand {
             say("  \(node.node): " + (node.isReachable ? "\(free) of \(node.slots.count) free" : "did not answer"))
         }
         for table in [table, Table(workers.workers ?? [], at: now)] where !table.rows.isEmpty {
-            say("\n" + table.lines(width: Terminal.output.columns ?? 120, terminal: .output).joined(separator: "\n"))
+            say([""] + table.lines(width: Terminal.output.columns ?? 120, terminal: .output))
         }
     }
 }

@@ -37,7 +37,7 @@ struct Cancel: AsyncParsableCommand {
         guard let id else { return try await cancelAll() }
         let task = try taskID(id)
         let (document, answer) = try await client.client().ask(.delete, "/api/tasks/\(task)", as: TaskDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         if document.status == "cancelled" {
             say("\(task) is cancelled: it will not run")
         } else {
@@ -64,7 +64,7 @@ struct Cancel: AsyncParsableCommand {
             cursor = part.nextCursor
         } while cursor != nil
         guard let sum else { return }
-        if json { return say(String(decoding: JSONWriter.bytes(of: sum), as: UTF8.self)) }
+        if json { return say(json: JSONWriter.bytes(of: sum)) }
         let count = "\(sum.cancelled) \(sum.cancelled == 1 ? "task" : "tasks")"
         say(dryRun ? "\(count) would be cancelled" : "\(count) cancelled")
         if sum.stopping > 0 { say("\(sum.stopping) that run \(dryRun ? "would be" : "were") asked to stop") }

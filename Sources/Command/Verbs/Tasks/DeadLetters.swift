@@ -71,8 +71,8 @@ extension DeadLetters {
             parts.queryItems = filter.query + [URLQueryItem(name: "limit", value: String(limit))]
             let (page, answer) = try await client.client().ask(
                 .get, parts.target, as: TaskListDocument.self)
-            if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-            say(Self.lines(of: page, terminal: .output).joined(separator: "\n"))
+            if json { return say(json: answer.body) }
+            say(Self.lines(of: page, terminal: .output))
         }
 
         static func lines(of page: TaskListDocument, terminal: Terminal, now: Date = .now) -> [String] {

@@ -21,8 +21,8 @@ struct Events: AsyncParsableCommand {
         let id = try taskID(id)
         let (history, answer) = try await client.client().ask(
             .get, "/api/tasks/\(id)/events", as: EventsDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-        say(EventsText(history: history).lines(terminal: .output).joined(separator: "\n"))
+        if json { return say(json: answer.body) }
+        say(EventsText(history: history).lines(terminal: .output))
     }
 }
 

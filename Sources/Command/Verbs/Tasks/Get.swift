@@ -46,9 +46,6 @@ struct Get: AsyncParsableCommand {
             let (task, answer) = try await client.ask(.get, "/api/tasks/\(id)" + query, as: TaskDocument.self)
             (document, body) = (task, answer.body)
         }
-        say(
-            json
-                ? String(decoding: body, as: UTF8.self)
-                : TaskReport(task: document).lines(terminal: .output).joined(separator: "\n"))
+        if json { say(json: body) } else { say(TaskReport(task: document).lines(terminal: .output)) }
     }
 }

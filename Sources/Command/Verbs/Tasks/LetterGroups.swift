@@ -26,7 +26,7 @@ extension DeadLetters {
             guard answer.status != 404 else { return try await list.run() }
             let errors = try answer.document(as: ErrorsDocument.self)
             guard errors.missing.isEmpty else { return try await list.run() }
-            say(Self.lines(of: errors, limit: list.limit, terminal: .output).joined(separator: "\n"))
+            say(Self.lines(of: errors, limit: list.limit, terminal: .output))
         }
 
         static func lines(of errors: ErrorsDocument, limit: Int, terminal: Terminal, now: Date = .now) -> [String] {

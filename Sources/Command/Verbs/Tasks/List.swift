@@ -23,7 +23,7 @@ struct List: AsyncParsableCommand {
         parts.queryItems = filters
         let client = try client.client()
         var (page, answer) = try await client.ask(.get, parts.target, as: TaskListDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         // A node looks at a part of many tasks at a time: nobody at a terminal has to ask for the rest.
         while let cursor = page.searchedUntil, page.tasks.count < limit {
             parts.queryItems = filters + [URLQueryItem(name: "cursor", value: cursor.description)]
@@ -48,7 +48,7 @@ struct List: AsyncParsableCommand {
                 Table.Cell(task.waiting.flatMap { WaitReason(name: $0)?.words } ?? clipped(task.error?.line ?? "", 24)),
             ]
         }
-        say(table.lines(width: Terminal.output.columns ?? 140, terminal: .output).joined(separator: "\n"))
+        say(table.lines(width: Terminal.output.columns ?? 140, terminal: .output))
         if page.tasks.isEmpty { say("no task") }
         if page.nextCursor != nil { say("there are more: --limit") }
         if !page.missing.isEmpty {

@@ -22,7 +22,7 @@ struct Retry: AsyncParsableCommand {
         let body = try payload.map { jsonObject([("payload", try givenJSON($0, as: "the payload"))]) }
         let (task, answer) = try await client.client().ask(
             .post, "/api/tasks/\(id)/retry", body: body, as: TaskDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         say("\(id): run \(task.run) has begun, it is \(task.status) now\(task.node.map { ", owner \($0)" } ?? "")")
     }
 }

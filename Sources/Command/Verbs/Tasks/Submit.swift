@@ -76,7 +76,7 @@ struct Submit: AsyncParsableCommand {
         let (accepted, answer) = try await client.ask(
             .post, "/api/tasks", body: JSONWriter.bytes(of: task), limit: .seconds(30), as: AcceptedDocument.self)
         if json {
-            say(String(decoding: answer.body, as: UTF8.self))
+            say(json: answer.body)
         } else {
             let holders = accepted.durability.holders.joined(separator: ", ")
             say("\(accepted.id)  \(accepted.status) at \(accepted.node); \(accepted.durability.level): \(holders)")
@@ -84,10 +84,7 @@ struct Submit: AsyncParsableCommand {
         }
         guard wait else { return }
         let (document, body) = try await client.outcome(of: accepted.id)
-        say(
-            json
-                ? String(decoding: body, as: UTF8.self)
-                : TaskReport(task: document).lines(terminal: .output).joined(separator: "\n"))
+        if json { say(json: body) } else { say(TaskReport(task: document).lines(terminal: .output)) }
         if document.status != "completed" { throw ExitCode(1) }
     }
 
@@ -111,7 +108,7 @@ struct Submit: AsyncParsableCommand {
             let (batch, answer) = try await place.ask(
                 .post, "/api/tasks/batch", body: JSONWriter.bytes(of: tasks), limit: .seconds(60),
                 as: BatchDocument.self)
-            if json { say(String(decoding: answer.body, as: UTF8.self)) }
+            if json { say(json: answer.body) }
             for case .accepted(let id) in batch.results { ids.append(id) }
             for case .rejected(let problem) in batch.results {
                 rejected["\(problem.title): \(problem.detail)", default: 0] += 1

@@ -17,7 +17,7 @@ struct Why: AsyncParsableCommand {
     func run() async throws {
         let id = try taskID(id)
         let (why, answer) = try await client.client().ask(.get, "/api/tasks/\(id)/why", as: WhyDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         let status = why.status.map { "\($0)" } ?? "unknown"
         let owner = why.node.map { " (owner \($0))" } ?? ""
         say("\(status)\(owner): \(why.detail)\(why.until.map { " (\(LocalTime.text($0)))" } ?? "")")

@@ -39,9 +39,10 @@ struct WorkflowAdd: AsyncParsableCommand {
 
     func run() async throws {
         let id = try taskID(id)
+        let body = try TextFile.json(at: file)
         let (workflow, answer) = try await client.client().ask(
-            .post, "/api/workflows/\(id)/tasks", body: try Workflow.body(of: file), as: ExtendedWorkflowDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+            .post, "/api/workflows/\(id)/tasks", body: body, as: ExtendedWorkflowDocument.self)
+        if json { return say(json: answer.body) }
         // Of the steps of groups the answer has only those that were named.
         let refs = workflow.tasks.map(\.ref)
         guard refs.count <= 50 else {
@@ -100,7 +101,7 @@ struct WorkflowCancel: AsyncParsableCommand {
         let id = try taskID(id)
         let (workflow, answer) = try await client.client().ask(
             .delete, "/api/workflows/\(id)", as: WorkflowDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
+        if json { return say(json: answer.body) }
         say("\(id) is \(workflow.status), \(workflow.progress.running) of its tasks still run")
     }
 }
@@ -121,9 +122,10 @@ struct WorkflowSubmit: AsyncParsableCommand {
     private struct Submitted: Decodable { var id: TaskID }
 
     func run() async throws {
+        let body = try TextFile.json(at: file)
         let (workflow, answer) = try await client.client().ask(
-            .post, "/api/workflows", body: try Workflow.body(of: file), as: Submitted.self)
-        say(json ? String(decoding: answer.body, as: UTF8.self) : "\(workflow.id)")
+            .post, "/api/workflows", body: body, as: Submitted.self)
+        if json { say(json: answer.body) } else { say("\(workflow.id)") }
     }
 }
 
@@ -143,8 +145,8 @@ struct WorkflowGet: AsyncParsableCommand {
         let id = try taskID(id)
         let (workflow, answer) = try await client.client().ask(
             .get, "/api/workflows/\(id)", as: WorkflowDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-        say(WorkflowText(workflow: workflow).lines(terminal: .output).joined(separator: "\n"))
+        if json { return say(json: answer.body) }
+        say(WorkflowText(workflow: workflow).lines(terminal: .output))
     }
 }
 

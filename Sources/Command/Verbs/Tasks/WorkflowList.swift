@@ -30,8 +30,8 @@ struct WorkflowList: AsyncParsableCommand {
     func run() async throws {
         let now = Timestamp.now
         let (page, answer) = try await client.client().ask(.get, try target(at: now), as: WorkflowListDocument.self)
-        if json { return say(String(decoding: answer.body, as: UTF8.self)) }
-        say(Self.lines(of: page, at: now, terminal: .output).joined(separator: "\n"))
+        if json { return say(json: answer.body) }
+        say(Self.lines(of: page, at: now, terminal: .output))
     }
 
     /// Only what is given is asked for: nodes of earlier versions know no filters.

@@ -1,0 +1,66 @@
+import ApusService
+import Foundation
+
+// Everything that the command line prints passes through this file, and `OutputTests` fails for code that bypasses it.
+// Task data comes from anybody who may submit, so its control characters are escaped before they reach a terminal.
+
+/// Starts the program's own color sequences in place of `ESC [`, until `rendered` writes them out.
+///
+/// The random number tells them apart from sequences in task data.
+let colorPrefix = "\u{1B}[\(UInt64.random(in: 1 << 62 ... .max));"
+
+/// The text with its control characters escaped, except for the program's own colors. Escaping twice changes nothing.
+///
+/// - Parameter lineEnd: replaces LF.
+func printable(_ text: String, lineEnd: String = "\\n") -> String {
+    let escaped = ControlCharacters.replacing(in: text) { $0 == "\n" ? lineEnd : "\\u{\(String($0.value, radix: 16))}" }
+    return text.utf8.contains(0x1B)
+        ? escaped.replacingBytes("\\u{1b}" + colorPrefix.dropFirst(), with: colorPrefix) : escaped
+}
+
+/// One line as it is sent to the terminal.
+func rendered(_ line: String, lineEnd: String = "\\n") -> String {
+    let text = printable(line, lineEnd: lineEnd)
+    return line.utf8.contains(0x1B) ? text.replacingBytes(colorPrefix, with: "\u{1B}[") : text
+}
+
+/// Equivalent JSON without raw control characters. In valid JSON, LF, CR and tab can only be whitespace.
+func printable(json: String) -> String {
+    ControlCharacters.replacing(in: json) {
+        $0 == "\n" || $0 == "\t" ? String($0) : $0 == "\r" ? " " : String(format: "\\u%04x", $0.value)
+    }
+}
+
+/// Prints one line, without buffering. A line break inside it is escaped.
+package func say(_ line: String) { say([line]) }
+
+package func say(_ lines: [String]) { writeToOutput(lines.map { rendered($0) + "\n" }.joined()) }
+
+/// Prints text whose line breaks are the program's own. Use `say` for anything that contains task data.
+package func say(paragraph: String) { say(paragraph.components(separatedBy: "\n")) }
+
+func say(json: [UInt8]) { writeToOutput(printable(json: String(decoding: json, as: UTF8.self)) + "\n") }
+
+/// Overwrites the terminal's current line, and leaves the cursor at its end.
+func say(inPlace line: String) { writeToOutput("\r\u{1B}[K" + rendered(line)) }
+
+/// Prints to standard error.
+///
+/// - Parameter indent: of further lines, so that they cannot pass for messages of their own.
+package func sayToStandardError(_ message: String, indent: String = "  ") {
+    StandardError.write(rendered(message.replacingBytes("\n" + indent, with: "\n"), lineEnd: "\n" + indent) + "\n")
+    StandardError.shared.finish()
+}
+
+/// Writes without escaping: for screens that are assembled from `rendered` lines.
+func writeToOutput(_ screen: String) { writeWhole(Array(screen.utf8), to: STDOUT_FILENO) }
+
+/// Standard output for the contents of a download or a backup, which must stay byte for byte.
+var rawOutput: FileHandle { .standardOutput }
+
+extension String {
+    /// `replacing` compares whole characters, and so misses a match next to a combining mark.
+    fileprivate func replacingBytes(_ old: String, with new: String) -> String {
+        String(decoding: Array(utf8).replacing(Array(old.utf8), with: Array(new.utf8)), as: UTF8.self)
+    }
+}

@@ -1,0 +1,56 @@
+import ApusService
+
+/// The result of verifying a backup file without a cluster: what `restore --dry-run` prints.
+struct BackupSummary: Encodable {
+    let cluster: String?
+    let startedAt: String?
+    let missingResults: Int
+    let contents: BackupContents
+
+    private enum CodingKeys: String, CodingKey {
+        case cluster, contents
+        case startedAt = "started_at"
+        case missingResults = "missing_results"
+    }
+
+    /// Throws if the file is incomplete, has a wrong checksum, or has a line that cannot be decoded.
+    init(verifying file: BackupFile, with decoder: (some BackupDecoder).Type) throws(CommandFailure) {
+        let end = try file.requireWhole()
+        guard let first = file.firstLine, first.kind == "backup" else {
+            throw CommandFailure("\(file.path) lacks the first line of a backup")
+        }
+        var (contents, line) = (BackupContents(), 1)
+        for part in file.parts {
+            do {
+                try decoder.add(part, firstLine: line, to: &contents)
+            } catch {
+                guard case .invalid(let place, let reason) = error else {
+                    throw CommandFailure("\(file.path): \(error)")
+                }
+                throw CommandFailure(file.syntaxError ?? "\(file.path): \(place) \(reason)")
+            }
+            line += BackupText.lineCount(of: part)
+        }
+        (cluster, startedAt, missingResults) = (first.cluster, first.startedAt, end.missingResults ?? 0)
+        self.contents = contents
+    }
+
+    func lines(terminal: Terminal) -> [String] {
+        let tasks = contents.tasks.values.flatMap(\.values).reduce(0, +)
+        var lines = [
+            "valid backup of cluster \(cluster ?? "?"), started at \(startedAt ?? "?"); nothing was changed",
+            "\(tasks) tasks, \(contents.workflows) workflows, \(contents.keys) keys and "
+                + "\(contents.settings.values.joined().count) settings",
+        ]
+        if missingResults > 0 { lines.append("\(missingResults) large results are missing from it") }
+        lines += contents.settings.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value.joined(separator: ", "))" }
+        guard tasks > 0 else { return lines }
+        let statuses = Set(contents.tasks.values.flatMap(\.keys)).sorted()
+        let table = Table(
+            columns: [.init(title: "queue")] + statuses.map { .init(title: $0, isRightAligned: true) },
+            rows: contents.tasks.sorted { $0.key < $1.key }.map { queue, counts in
+                [Table.Cell(queue)] + statuses.map { Table.Cell(String(counts[$0] ?? 0)) }
+            })
+        return lines + [""] + table.lines(width: nil, terminal: terminal)
+    }
+}

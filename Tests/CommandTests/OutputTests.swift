@@ -1,0 +1,64 @@
+import Foundation
+import Testing
+
+@testable import ApusCommand
+
+@Suite struct OutputTests {
+    private let terminal = Terminal(isColoured: true, isInteractive: true)
+
+    @Test func controlCharactersAreEscaped() {
+        let line = rendered("a\u{1B}[2J\u{9B}\r\n\u{202E}\u{2066}\u{7F}é日")
+        #expect(line == #"a\u{1b}[2J\u{9b}\u{d}\n\u{202e}\u{2066}\u{7f}é日"#)
+        #expect(rendered(line) == line)
+    }
+
+    @Test func onlyTheProgramsOwnColorsPass() {
+        let painted = terminal.paint("\u{1B}[32mok\u{600}", .red)
+        #expect(rendered(printable(painted)) == "\u{1B}[31m\\u{1b}[32mok\u{600}\u{1B}[0m")
+    }
+
+    @Test func aCellStaysInItsRowAndColumn() {
+        let table = Table(columns: [.init(title: "a"), .init(title: "b")], rows: [["x\r\ny", "1"], ["z", "2"]])
+        #expect(table.lines(width: nil, terminal: terminal).dropFirst() == [#"x\u{d}\ny  1"#, "z          2"])
+    }
+
+    @Test func escapedJSONHasTheSameValue() throws {
+        let json = printable(json: "[\r\n\t\"\u{9B}\u{202E}\u{7F}é\\u001b\"]")
+        #expect(json == "[ \n\t" + #""\u009b\u202e\u007fé\u001b"]"#)
+        #expect(try JSONDecoder().decode([String].self, from: Data(json.utf8)) == ["\u{9B}\u{202E}\u{7F}é\u{1B}"])
+    }
+
+    /// Each way to write without escaping, with the files that may use it.
+    @Test(
+        arguments: [
+            (
+                #"\b(print|debugPrint|dump|puts|fputs|putchar|fwrite|v?[fd]?printf|perror)\(|\b(stdout|stderr)\b(?!`)"#,
+                []
+            ),
+            (#"\.standard(Output|Error)\b"#, ["Output.swift"]),
+            (#"\b(write|FileHandle)\((fileDescriptor: )?(STD(OUT|ERR)_FILENO|[12]\b)"#, ["AlternateScreen.swift"]),
+            (#"\bwriteWhole\("#, ["Output.swift", "StandardError.swift"]),
+            (#"StandardError(\.shared)?\.write\b"#, ["Output.swift", "NodeLog.swift"]),
+            (#"\bwriteToOutput\("#, ["Output.swift", "AlternateScreen.swift", "StatusWatch.swift", "Logs.swift"]),
+            (#"\brawOutput\b"#, ["Output.swift", "Files.swift", "BackupDestination.swift"]),
+            (#"\bCleanExit\b|exit\(withError"#, ["Apus.swift"]),
+        ] as [(String, Set<String>)])
+    func noCommandBypassesTheEscaping(pattern: String, allowed: Set<String>) throws {
+        let expression = try NSRegularExpression(pattern: pattern)
+        let users = try Self.sources.get().filter { _, text in
+            expression.firstMatch(in: text, range: NSRange(location: 0, length: text.utf16.count)) != nil
+        }
+        #expect(Set(users.map(\.name)) == allowed, "print with `say` or `complain`, which escape control characters")
+    }
+
+    private static let sources = Result {
+        try ["Command", "NodeCommand"].flatMap { target in
+            let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../../Sources/\(target)")
+            return try FileManager.default.subpathsOfDirectory(atPath: folder.standardized.path).filter {
+                $0.hasSuffix(".swift")
+            }
+            .map { folder.appending(path: $0) }
+            .map { (name: $0.lastPathComponent, text: try String(contentsOf: $0, encoding: .utf8)) }
+        }
+    }
+}
