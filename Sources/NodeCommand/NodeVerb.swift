@@ -220,12 +220,13 @@ struct NodeVerb: AsyncParsableCommand {
     }
 
     func run() async throws {
+        // SIGHUP means "reload", also for a node that has nothing to reload or is still starting.
+        if !attempt { _ = WatchedFiles.ignoreHangUp }
         let file = try config.map { path in
             do throws(SettingFile.Unreadable) {
-                guard let text = String(validating: try SettingFile.bytes(at: path), as: UTF8.self) else {
-                    throw SettingFile.Unreadable(description: "it is no text in UTF-8")
-                }
-                return (path: path, text: text)
+                // `ConfigFile` reports invalid UTF-8 with its line, and ignores it in comments.
+                let bytes = TextFile.utf8(Data(try SettingFile.bytes(at: path)))
+                return (path: path, text: String(decoding: bytes, as: UTF8.self))
             } catch {
                 throw CommandFailure("--config \(path) cannot be read: \(error)", code: error.isTooLarge ? 78 : 1)
             }
@@ -248,7 +249,7 @@ struct NodeVerb: AsyncParsableCommand {
                 let origin = sources.values[setting]?.origin ?? .standard
                 return [Table.Cell(setting.key), Table.Cell(value), Table.Cell(origin.description)]
             }
-            return say(table.lines(width: nil, terminal: .output).joined(separator: "\n"))
+            return say(table.lines(width: nil, terminal: .output))
         }
         let format = LogFormat(settings.logFormat, journal: ProcessInfo.processInfo.environment["JOURNAL_STREAM"])
         var warnings = sources.warnings

@@ -44,6 +44,26 @@ import Testing
         #expect(failure?.code == 78 && failure?.message.contains("more than 65536 bytes") == true)
     }
 
+    @Test func nothingConfidentialLiesInTheWorkFolder() throws {
+        let work = folder.path + "/work"
+        try FileManager.default.createDirectory(atPath: work, withIntermediateDirectories: false)
+        try FileManager.default.createSymbolicLink(atPath: folder.path + "/link", withDestinationPath: "work")
+        let key = try write("", to: "work/key")
+        let inside: [NodeSetting: String] = [
+            .callbackSecrets: try write(WebhookSecrets.random(), to: "work/secrets"), .programs: work,
+            .smtp: try write("smtp://mail.example", to: "work/smtp"), .data: folder.path + "/link/new/data",
+            .backups: folder.path + "/new/../work/backups", .registry: "rediss://127.0.0.1:1?cert=\(key)&key=\(key)",
+        ]
+        for (setting, value) in inside {
+            let problems = problems([setting: value, .work: work])
+            #expect(problems.count == 1 && problems[0].contains("is in the work folder"), "\(setting): \(problems)")
+        }
+        #expect(problems([.data: work + "-not", .work: work]) == [])
+        let sources = SettingSources(file: (work + "/node.conf", "work = " + work))
+        let error = #expect(throws: SettingsError.self) { try NodeSettings(sources, processors: 1) }
+        #expect(error?.description.hasPrefix("--config: ") == true)
+    }
+
     @Test func aFolderOfSecretsHasRulesAndLiesOutsideOfTheWorkFolder() throws {
         #expect(problems([.secrets: folder.path]).first?.contains("there is no file \(folder.path)/allow") == true)
         _ = try write("relay = mail", to: "allow")

@@ -163,9 +163,14 @@ extension NodeSettings {
         logLevel = reader.word(.logLevel, standard: .info)
         logFormat = reader.word(.logFormat, standard: .auto)
 
-        reader.isKept(clusterKey?.file, of: .clusterKey, outside: work)
-        reader.isKept(httpCertificateKey, of: .httpCertificateKey, outside: work)
-        reader.isKept(registryFile, of: .registry, outside: work)
+        let confidential: [(NodeSetting, String?)] = [
+            (.clusterKey, clusterKey?.file), (.httpCertificateKey, httpCertificateKey), (.registry, registryFile),
+            (.registry, registry?.tls?.files.first { $0.name == "key" }?.path), (.callbackSecrets, callbackSecretsFile),
+            (.smtp, mailServerFile), (.programs, programs), (.data, data),
+            (.backups, reader.isSaid(.backups) ? backups : nil),
+        ]
+        for (setting, path) in confidential { reader.isKept(path, of: setting, outside: work) }
+        reader.isKept(sources.configPath, from: "--config", outside: work)
         let listeners: [(NodeSetting, Address?)] = [(.http, http), (.readOnly, readOnly), (.peer, peer)]
         for (place, (setting, address)) in listeners.enumerated() {
             guard let address, let other = listeners[..<place].first(where: { $0.1 == address }) else { continue }

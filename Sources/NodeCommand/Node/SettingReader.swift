@@ -94,12 +94,27 @@ struct SettingReader {
 
     /// Complains if the secret at `path` is in the work folder.
     @discardableResult mutating func isKept(_ path: String?, of setting: NodeSetting, outside work: String) -> Bool {
-        guard let path else { return true }
-        let paths = [path, work].map { URL(fileURLWithPath: $0).resolvingSymlinksInPath().pathComponents }
-        guard paths[0].starts(with: paths[1]) else { return true }
-        let origin = sources.values[setting]?.origin.description ?? setting.flag
-        complain("\(origin): \"\(path)\" is in the work folder, whose files any task can read")
+        isKept(path, from: sources.values[setting]?.origin.description ?? setting.flag, outside: work)
+    }
+
+    @discardableResult mutating func isKept(_ path: String?, from origin: String, outside work: String) -> Bool {
+        guard let path, Self.resolved(path).starts(with: Self.resolved(work)) else { return true }
+        complain(
+            "\(origin): \"\(path)\" is in the work folder, whose files any task can read: move it, or choose another --work"
+        )
         return false
+    }
+
+    /// The components of the absolute path, with symbolic links resolved as far as the path exists.
+    private static func resolved(_ path: String) -> [Substring] {
+        let absolute = path.hasPrefix("/") ? path : FileManager.default.currentDirectoryPath + "/" + path
+        return absolute.split(separator: "/").reduce([]) { parents, name in
+            guard let real = realpath("/" + (parents + [name]).joined(separator: "/"), nil) else {
+                return name == ".." ? parents.dropLast() : name == "." ? parents : parents + [name]
+            }
+            defer { free(real) }
+            return String(cString: real).split(separator: "/")
+        }
     }
 
     /// What is in the file that was said; nil: it cannot be read.

@@ -1,6 +1,7 @@
 import ApusCommand
 import ApusPrimitives
 import ApusRegistry
+import Foundation
 
 /// What was said about a node's settings, before any of it is understood: one value and its origin for each setting.
 ///
@@ -11,14 +12,24 @@ struct SettingSources: Sendable {
     private(set) var values: [NodeSetting: (text: String, origin: SettingOrigin)] = [:]
     private(set) var problems: [String] = []
     private(set) var warnings: [String] = []
+    let configPath: String?
 
     init(
         flags: [NodeSetting: String] = [:], environment: [String: String] = [:],
         file: (path: String, text: String)? = nil
     ) {
-        if let file { read(file.text, path: file.path) }
+        configPath = file?.path
+        let entries = file.map { read($0.text, path: $0.path) } ?? []
         read(environment)
         for (setting, text) in flags { values[setting] = (text, .flag(setting.flag)) }
+        for setting in NodeSetting.allCases where setting.isPath {
+            guard let (text, origin) = values[setting] else { continue }
+            let path = expandingHome(in: text, from: origin, home: environment["HOME"])
+            values[setting]?.text = path
+            var literal = text
+            if case .file = origin { literal = entries.first { $0.setting == setting }?.literal ?? text }
+            if literal != path { checkLiteralDirectory(literal, insteadOf: path, of: setting, from: origin) }
+        }
         // Dropped: `SettingReader` tells what is wrong with the address.
         if let text = flags[.registry], (try? RedisURL(text))?.password != nil {
             warnings.append(
@@ -27,31 +38,55 @@ struct SettingSources: Sendable {
         }
     }
 
-    /// Lines of `key = value`; blank lines and those that begin with `#` are skipped. Keys may be written with `_` for `-`.
-    private mutating func read(_ text: String, path: String) {
-        var lines: [NodeSetting: Int] = [:]
+    private mutating func read(_ text: String, path: String) -> [ConfigFile.Entry] {
+        var entries: [ConfigFile.Entry] = []
         for (index, line) in text.fileLines.enumerated() {
-            let place = "\(path):\(index + 1)"
-            let content = line.trimmed
-            if content.isEmpty || content.hasPrefix("#") { continue }
-            guard let equals = content.firstIndex(of: "=") else {
-                problems.append("\(place): expected `key = value`, found `\(content)`")
-                continue
+            let origin = SettingOrigin.file(path: path, line: index + 1)
+            do {
+                guard let entry = try ConfigFile.parse(line: line) else { continue }
+                if case .file(_, let first)? = values[entry.setting]?.origin {
+                    problems.append("\(origin): `\(entry.setting.key)` was already set in line \(first)")
+                    continue
+                }
+                values[entry.setting] = (entry.value, origin)
+                entries.append(entry)
+            } catch {
+                problems.append("\(origin): \(error)")
             }
-            let key = content[..<equals].trimmed
-            guard let setting = NodeSetting(rawValue: key.replacing("_", with: "-")) else {
-                problems.append(
-                    "\(place): there is no setting `\(key)`" + hint(key, among: NodeSetting.allCases.map(\.key)))
-                continue
-            }
-            if let first = lines[setting] {
-                problems.append("\(place): `\(setting.key)` was already set in line \(first)")
-                continue
-            }
-            lines[setting] = index + 1
-            let value = content[content.index(after: equals)...].trimmed
-            values[setting] = (value, .file(path: path, line: index + 1))
         }
+        return entries
+    }
+
+    /// Flags and variables need this too: no shell expands `--data=~/apus`, or the environment of a service.
+    private mutating func expandingHome(in path: String, from origin: SettingOrigin, home: String?) -> String {
+        guard path.hasPrefix("~") else { return path }
+        if path != "~", !path.hasPrefix("~/") {
+            problems.append("\(origin): only `~/` is expanded, not `~USER`: write out the path")
+        } else if let home, !home.isEmpty {
+            return home + path.dropFirst()
+        } else {
+            problems.append("\(origin): `~` cannot be expanded, because HOME is not set: write out the path")
+        }
+        return path
+    }
+
+    /// Apus 1.2 took comments, quotes and `~` as part of a path. A node must not silently abandon the data that it stored there.
+    private mutating func checkLiteralDirectory(
+        _ literal: String, insteadOf path: String, of setting: NodeSetting, from origin: SettingOrigin
+    ) {
+        let files = FileManager.default
+        guard setting.isCreatedDirectory, files.fileExists(atPath: literal) else { return }
+        let absolute = literal.hasPrefix("/") ? literal : files.currentDirectoryPath + "/" + literal
+        let advice =
+            "\(origin): `\(setting.key)` means `\(path)`, but an earlier version took the text literally and used "
+            + "`\(absolute)`"
+        guard setting == .data else { return warnings.append(advice + ": move its files, and remove it") }
+        // Dropped: a directory that cannot be listed is checked by itself. Nodes named `auto` use subdirectories.
+        let children = ((try? files.contentsOfDirectory(atPath: literal)) ?? []).map { "\(literal)/\($0)" }
+        guard ([literal] + children).contains(where: OwnFolder.isUsed) else { return }
+        problems.append(
+            advice + ", which holds a journal. Move that directory to `\(path)`, or keep it with the line "
+                + "data = '\(absolute)'")
     }
 
     private mutating func read(_ environment: [String: String]) {
@@ -60,10 +95,16 @@ struct SettingSources: Sendable {
             guard let setting = NodeSetting(environmentName: name) else {
                 if isOfKubernetes(name, environment[name] ?? "") { continue }
                 let known = NodeSetting.allCases.map(\.environmentName)
-                warnings.append("there is no setting `\(name)` (environment)" + hint(name, among: known))
+                warnings.append("there is no setting `\(name)` (environment)" + Self.hint(name, among: known))
                 continue
             }
-            values[setting] = (environment[name] ?? "", .environment(name))
+            let value = environment[name] ?? ""
+            // `docker run --env-file` keeps quotes.
+            if setting.isCreatedDirectory, value.hasPrefix("\"") || value.hasPrefix("'") {
+                problems.append(
+                    "\(name): the quotes would be part of the path `\(value)`: remove them, or give the absolute path")
+            }
+            values[setting] = (value, .environment(name))
         }
     }
 
@@ -74,7 +115,7 @@ struct SettingSources: Sendable {
             || name.hasSuffix("_PORT") && value.contains(/^(tcp|udp|sctp):/)
     }
 
-    private func hint(_ name: String, among known: [String]) -> String {
+    static func hint(_ name: String, among known: [String]) -> String {
         nearestName(to: name, among: known).map { "; did you mean `\($0)`?" } ?? "; known are: "
             + known.joined(separator: ", ")
     }

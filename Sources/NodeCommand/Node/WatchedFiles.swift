@@ -16,7 +16,7 @@ struct WatchedFiles: Sendable {
     static let mostBytes = SettingFile.mostBytes
 
     /// Done once: Dispatch sets a handler for the first source of a signal, and a later call would take that away from all.
-    private static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
+    static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
 
     let paths: [String]
     var interval = Duration.seconds(10)
