@@ -49,10 +49,13 @@ static inline bool apus_ring_open(struct apus_ring *ring) {
     return false;
 }
 
-/* Begins a write that is durable when it ends. False: the kernel has not taken it, and never will. */
+/* Begins a write that is durable when it ends. False: the kernel has not taken it, and never will.
+   Without IOSQE_ASYNC the kernel first tries the write on the calling thread. ext4 updates the file's mtime there, which can wait
+   for a journal commit, so a stalled disk would block the event loop. */
 static inline bool apus_ring_write(struct apus_ring *ring, int file, const void *bytes, unsigned count, uint64_t offset) {
     *ring->request = (struct io_uring_sqe){
-        .opcode = IORING_OP_WRITE, .fd = file, .addr = (uintptr_t)bytes, .len = count, .off = offset, .rw_flags = RWF_DSYNC};
+        .opcode = IORING_OP_WRITE, .flags = IOSQE_ASYNC, .fd = file, .addr = (uintptr_t)bytes, .len = count, .off = offset,
+        .rw_flags = RWF_DSYNC};
     unsigned *tail = apus_ring_word(ring, ring->layout.sq_off.tail);
     __atomic_add_fetch(tail, 1, __ATOMIC_RELEASE);
     if (syscall(SYS_io_uring_enter, ring->descriptor, 1, 0, 0, NULL, 0) == 1) return true;

@@ -1,9 +1,9 @@
 import ApusCLibuv
 import Glibc
 
-/// Durable writes for which no thread waits, by io_uring. One at a time.
+/// Durable writes through io_uring, one at a time.
 ///
-/// A thread of the pool sleeps and wakes several times for each sync, which costs more than the rest of a small write.
+/// A kernel worker performs each write, so a stalled disk never blocks the loop. A write and its sync take one system call.
 ///
 /// `@unchecked`: only touched on the loop.
 package final class WriteRing: @unchecked Sendable {

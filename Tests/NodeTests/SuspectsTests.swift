@@ -9,24 +9,25 @@ import Testing
 
 /// What a process leaves to the next one, however it ends.
 @Suite struct SuspectsTests {
-    private static func inFolder(_ body: (String) throws -> Void) throws {
+    private static func inFolder(_ body: (String) async throws -> Void) async throws {
         let folder = FileManager.default.temporaryDirectory.path + "/apus-begun-\(UUID().uuidString)"
         try FileManager.default.createDirectory(atPath: folder, withIntermediateDirectories: false)
         defer { try? FileManager.default.removeItem(atPath: folder) }
-        try body(folder)
+        try await body(folder)
     }
 
     private static func digest(_ payload: String, _ type: String = "t") -> UInt64 {
         WorkDigest.of(TaskSpec(type: type, payload: Array(payload.utf8)))
     }
 
-    @Test func whatHadNotEndedIsSuspectInTheNextProcess() throws {
-        try Self.inFolder { folder in
+    @Test func whatHadNotEndedIsSuspectInTheNextProcess() async throws {
+        try await Self.inFolder { folder in
             let (done, left) = (Self.digest("done"), Self.digest("left"))
             let before = Suspects(in: folder, logger: Logger(label: "test"))
-            let place = before.begin(done)
-            #expect(place != nil && before.begin(left) != nil)
+            let place = await before.begin(done)
+            #expect(place != nil)
             before.end(place)
+            #expect(await before.begin(left) != nil)
             #expect(!before.contains(left))
             let after = Suspects(in: folder, logger: Logger(label: "test"))
             #expect(after.contains(left) && !after.contains(done))
@@ -57,18 +58,24 @@ import Testing
         #expect(!isSuspect { $0.forget(early) })
     }
 
-    @Test func severalThreadsBeginAtATime() throws {
-        try Self.inFolder { folder in
-            let page = try #require(try BegunPage(in: folder))
-            // All of them want the same place.
-            DispatchQueue.concurrentPerform(iterations: 8) { _ in
-                for _ in 0..<2000 {
-                    let places = (0..<16).map { _ in page.begin(7) }
-                    #expect(Set(places).count == 16 && !places.contains(nil))
-                    for case let place? in places { page.end(place) }
+    @Test func severalThreadsBeginAtATime() async throws {
+        try await Self.inFolder { folder in
+            let page = try BegunPage(in: folder)
+            await withTaskGroup { group in
+                for _ in 0..<8 {
+                    group.addTask {
+                        for _ in 0..<100 {
+                            var places: [Int?] = []
+                            for _ in 0..<16 { places.append(await page.begin(7)) }
+                            #expect(Set(places).count == 16 && !places.contains(nil))
+                            for case let place? in places { page.end(place) }
+                        }
+                    }
                 }
             }
-            #expect(try #require(try BegunPage(in: folder)).left.isEmpty)
+            // Writes happen in order, so this waits for those of `end`.
+            _ = await page.begin(8)
+            #expect(try BegunPage(in: folder).left == [8])
         }
     }
 

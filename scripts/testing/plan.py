@@ -27,7 +27,7 @@ SECOND_TIER_PYTHON = {
     "test_operations",
 }
 #: Suites and files that assert how long something takes.
-TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser"}
+TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk"}
 #: `apus up --ports auto` takes the first free ports, which may belong to a killed node of another test.
 AUTO_PORTS = {
     "CommandLineVerbs", "ReadmeCommands", "DocumentedCommands", "ClusterKeys", "test_backup", "test_seeing", "test_up_without_redis",

@@ -1,19 +1,23 @@
 import ApusEventLoop
 import ApusPrimitives
+import Dispatch
 import Glibc
 import Synchronization
 
-/// What this process does, as digests, in memory that is the file `begun` of the data folder. The kernel keeps what was written
-/// there when the process ends, however that happens, and the next one reads it. No write waits for a disk.
+/// Digests of the work in progress, in the file `begun` of the data directory. The page cache keeps them however the process ends,
+/// so the file is never synced. The next process reads it.
 ///
-/// | words of 64 bits | what |
-/// | --- | --- |
-/// | 0 | the thread on which a fault has ended the process (`FaultWitness`); 0: none did |
-/// | 1, 2 | the thread of the loop, and the message that it takes now |
-/// | 8 to 71 | messages that have ended earlier processes |
-/// | the others | tasks that run, in any order |
+/// | 64-bit words | content | written by |
+/// | --- | --- | --- |
+/// | 0 | the thread on which a fault ended the process; 0 if there was no fault | `FaultWitness` |
+/// | 1, 2 | the loop's thread, and the message it was handling | `FaultWitness` |
+/// | 8 to 71 | messages that crashed earlier processes | `init` |
+/// | the rest | running tasks, in any order | `begin` and `end` |
 ///
-/// `@unchecked`: `words` points to memory that is never unmapped, and holds nothing but atomic numbers.
+/// Even a write to the page cache can block while the disk stalls, and so can a store to a shared mapping of the file. So tasks
+/// are written from a dedicated queue, and the current message stays in memory until a fault occurs.
+///
+/// `@unchecked`: `freeWords` is only touched on `writer`, and `header` points to atomic numbers that are never freed.
 final class BegunPage: @unchecked Sendable {
     static let file = "begun"
     private static let refusedWords = 8..<72
@@ -25,14 +29,15 @@ final class BegunPage: @unchecked Sendable {
     let left: [UInt64]
     /// Messages that have ended a process of this node by a fault.
     let refused: Set<UInt64>
-    private let words: UnsafeMutablePointer<Atomic<UInt64>>
+    /// Never closed, because the fault handler may use it at any time.
+    private let descriptor: Int32
+    /// Words 0 to 2.
+    private let header: UnsafeMutablePointer<Atomic<UInt64>>
+    private let writer = DispatchQueue(label: "apus.begun")
+    private var freeWords = Array(taskWords)
 
-    /// Nil: the folder is on a file system that may need room for each write. A full disk would end the process then.
-    init?(in folder: String) throws(SystemError) {
-        guard Self.writesInPlace(folder) else { return nil }
-        let descriptor = open(folder + "/" + Self.file, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw SystemError(operation: "open \(folder)/\(Self.file)", code: errno) }
-        defer { close(descriptor) }
+    init(in folder: String) throws(SystemError) {
+        let descriptor = try DurableFile.open(folder + "/" + Self.file, O_RDWR | O_CREAT | O_CLOEXEC)
         var old = [UInt64](repeating: 0, count: Self.taskWords.upperBound)
         _ = old.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, $0.count, 0) }
         left = Array(Set(old[Self.taskWords]).subtracting([0]))
@@ -43,43 +48,44 @@ final class BegunPage: @unchecked Sendable {
         new.replaceSubrange(Self.refusedWords.prefix(refused.count), with: refused)
         // Written, and not only made long: the pages have their place on the disk from now on.
         guard new.withUnsafeBytes({ pwrite(descriptor, $0.baseAddress, $0.count, 0) }) == Self.bytes else {
-            throw SystemError(operation: "write \(folder)/\(Self.file)", code: errno == 0 ? ENOSPC : errno)
+            let code = errno == 0 ? ENOSPC : errno
+            close(descriptor)
+            throw SystemError(operation: "write \(folder)/\(Self.file)", code: code)
         }
-        let memory = mmap(nil, Self.bytes, PROT_READ | PROT_WRITE, MAP_SHARED, descriptor, 0)
-        guard let memory, memory != MAP_FAILED else {
-            throw SystemError(operation: "map \(folder)/\(Self.file)", code: errno)
-        }
-        words = memory.assumingMemoryBound(to: Atomic<UInt64>.self)
-        FaultWitness.watch(memory.assumingMemoryBound(to: UInt64.self))
+        self.descriptor = descriptor
+        header = .allocate(capacity: FaultWitness.wordCount)
+        for index in 0..<FaultWitness.wordCount { (header + index).initialize(to: Atomic(0)) }
+        FaultWitness.watch(UnsafeMutableRawPointer(header).assumingMemoryBound(to: UInt64.self), file: descriptor)
     }
 
+    /// Returns once the digest is in the file.
+    ///
     /// - Returns: the place to `end`; nil: all are taken.
-    func begin(_ digest: UInt64) -> Int? {
-        let count = Self.taskWords.count
-        let start = Int(truncatingIfNeeded: digest % UInt64(count))
-        for step in 0..<count {
-            let place = Self.taskWords.lowerBound + (start + step) % count
-            if words[place].load(ordering: .relaxed) == 0,
-                words[place].compareExchange(expected: 0, desired: digest, ordering: .relaxed).exchanged
-            {
-                return place
+    func begin(_ digest: UInt64) async -> Int? {
+        await withCheckedContinuation { continuation in
+            writer.async { [self] in
+                let place = freeWords.popLast()
+                if let place { write(digest, at: place) }
+                continuation.resume(returning: place)
             }
         }
-        return nil
     }
 
-    func end(_ place: Int) { words[place].store(0, ordering: .relaxed) }
+    func end(_ place: Int) {
+        writer.async { [self] in
+            write(0, at: place)
+            freeWords.append(place)
+        }
+    }
 
     /// On the loop; 0: it is done.
     func take(message digest: UInt64) {
-        if words[1].load(ordering: .relaxed) == 0 { words[1].store(UInt64(pthread_self()), ordering: .relaxed) }
-        words[2].store(digest, ordering: .relaxed)
+        if header[1].load(ordering: .relaxed) == 0 { header[1].store(UInt64(pthread_self()), ordering: .relaxed) }
+        header[2].store(digest, ordering: .relaxed)
     }
 
-    /// ext2 to ext4, XFS, tmpfs, F2FS, and what containers have above one of these.
-    private static func writesInPlace(_ folder: String) -> Bool {
-        NetworkFileSystem.number(of: folder).map {
-            [0xEF53, 0x5846_5342, 0x0102_1994, 0xF2F5_2010, 0x794C_7630].contains($0)
-        } ?? false
+    private func write(_ digest: UInt64, at place: Int) {
+        // Dropped: the journal reports a failing disk, and the task's owner still counts its interruptions.
+        _ = withUnsafeBytes(of: digest) { pwrite(descriptor, $0.baseAddress, $0.count, place * $0.count) }
     }
 }

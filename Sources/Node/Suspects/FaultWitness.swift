@@ -2,19 +2,24 @@ import Glibc
 
 /// Writes down on which thread a fault ends this process. So a message that was taken when somebody killed the node is not blamed.
 enum FaultWitness {
-    /// Set before any handler is. A handler may do next to nothing: it reads this, and writes one number.
-    private nonisolated(unsafe) static var word: UnsafeMutablePointer<UInt64>?
+    static let wordCount = 3
+    /// Set before any handler is installed. A signal handler may only read this and make async-signal-safe calls.
+    private nonisolated(unsafe) static var record: (words: UnsafeMutablePointer<UInt64>, file: Int32)?
 
-    /// - Parameter word: gets the thread's number; it has to stay.
-    static func watch(_ word: UnsafeMutablePointer<UInt64>) {
-        self.word = word
+    /// After a fault, the first word receives the faulting thread, and all words are written to the start of the file.
+    /// Both arguments must stay valid for the life of the process.
+    static func watch(_ words: UnsafeMutablePointer<UInt64>, file: Int32) {
+        record = (words, file)
         for number in [SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE, SIGSEGV] {
             var present = sigaction()
             // Who has a handler of its own, for traces of the stack, say, keeps it.
             guard sigaction(number, nil, &present) == 0, present.__sigaction_handler.sa_handler == nil else { continue }
             var action = sigaction()
             action.__sigaction_handler.sa_handler = { number in
-                FaultWitness.word?.pointee = UInt64(pthread_self())
+                if let (words, file) = FaultWitness.record {
+                    words.pointee = UInt64(pthread_self())
+                    pwrite(file, words, FaultWitness.wordCount * MemoryLayout<UInt64>.size, 0)
+                }
                 // Waits until this returns, and ends the process then, as it would have done.
                 raise(number)
             }

@@ -5,8 +5,10 @@ extension Suspects {
     ///
     /// - Parameter isSuspect: its owner says so.
     func run(_ handler: any TaskHandler, _ attempt: TaskAttempt, isSuspect: Bool) async throws -> [UInt8] {
+        // Recording a task only helps if its next attempt can be isolated.
+        guard let outside = handler.outside else { return try await handler.run(attempt) }
         let digest = WorkDigest.of(attempt.spec)
-        if isSuspect || contains(digest), let outside = handler.outside {
+        if isSuspect || contains(digest) {
             do {
                 let result = try await outside.run(attempt)
                 acquit(digest)
@@ -17,7 +19,7 @@ extension Suspects {
                 throw error
             }
         }
-        let place = begin(digest)
+        let place = await begin(digest)
         defer { end(place) }
         return try await handler.run(attempt)
     }

@@ -31,7 +31,7 @@ package final class Suspects: Sendable {
     package init(in folder: String?, logger: Logger) {
         var page: BegunPage?
         do {
-            page = try folder.flatMap { try BegunPage(in: $0) }
+            page = try folder.map { try BegunPage(in: $0) }
         } catch {
             logger.warning(
                 "what runs is not written down: a task that ends this process may do so again",
@@ -95,7 +95,7 @@ package final class Suspects: Sendable {
         return true
     }
 
-    func begin(_ digest: UInt64) -> Int? { page?.begin(digest) }
+    func begin(_ digest: UInt64) async -> Int? { await page?.begin(digest) }
     func end(_ place: Int?) { if let place { page?.end(place) } }
 }
 

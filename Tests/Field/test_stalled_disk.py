@@ -1,0 +1,93 @@
+"""A block device that stops completing requests, as a cloud volume does now and then."""
+
+import concurrent.futures
+import contextlib
+import os
+import subprocess
+import time
+
+import pytest
+from machines import Network, healthy, until
+
+STALL_SECONDS = 14
+# `inner` is an ext4 file system on a loop device whose image lies in `outer`, so freezing `outer` stalls that device. The script
+# thaws and unmounts when its input ends, even if the test process was killed.
+DISK = """
+trap 'mountpoint -q outer && fsfreeze --unfreeze outer 2>/dev/null; umount --lazy inner outer; rm -f image' EXIT
+trap exit HUP INT TERM PIPE
+make() { truncate --size "$1" "$2" && mkfs.ext4 -q -E lazy_itable_init=0 "$2" && mkdir "$3" && mount -o loop "$2" "$3"; }
+make 600M image outer && make 400M outer/image inner && fsfreeze --freeze outer && fsfreeze --unfreeze outer || exit
+echo mounted
+while read -r action; do fsfreeze "--$action" outer && echo done || exit; done
+"""
+
+
+class Disk:
+    def __init__(self, folder, script):
+        self.path, self.script = folder / "inner", script
+
+    def tell(self, action):
+        print(action, file=self.script.stdin, flush=True)
+        assert self.script.stdout.readline() == "done\n"
+
+    @contextlib.contextmanager
+    def stalled(self):
+        """A journal commit is in flight during the stall, so any update of an inode waits for the device."""
+        # Writeback also write-protects shared mappings, so that the next store to one needs the file system.
+        subprocess.run(["sync", "--file-system", self.path], check=True)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            self.tell("freeze")
+            try:
+                for file in self.path.glob("*/*"):
+                    os.utime(file)
+                commit = pool.submit(subprocess.run, ["sync", "--file-system", self.path], check=True)
+                yield
+                assert not commit.done(), "the device did not stall"
+            finally:
+                self.tell("unfreeze")
+
+
+@pytest.fixture
+def disk(tmp_path):
+    with subprocess.Popen(
+            ["sh", "-c", DISK], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+            start_new_session=True) as script:
+        if script.stdout.readline() != "mounted\n":
+            pytest.skip(f"loop devices, mkfs.ext4 or fsfreeze are not available: {script.stderr.readline().strip()}")
+        yield Disk(tmp_path, script)
+
+
+def test_a_node_with_a_stalled_disk_stays_alive(disk, tmp_path):
+    with Network(tmp_path) as network, concurrent.futures.ThreadPoolExecutor(32) as clients:
+        machines = [network.machine() for _ in range(3)]
+        seeds = f"{machines[0].address}:9000"
+        nodes = [machine.node("--seeds", seeds, data=disk.path / "data" if machine.number == 2 else None) for machine in machines]
+        healthy(nodes)
+        for node in nodes:
+            node.completed(node.submit({"task_type": "noop"}, 10))
+        logged = [len(node.log.read_text()) for node in nodes]
+        # These start at the stalled node: `noop` on its event loop, `process` on its thread pool.
+        tasks = [{"task_type": "noop"}, {"task_type": "process", "payload": "text"}]
+        delayed = [id for task in tasks for id in nodes[1].submit({**task, "delay": 2}, 4)]
+
+        slowest, submissions = 0, []
+        with disk.stalled():
+            begin = time.monotonic()
+            while (now := time.monotonic()) < begin + STALL_SECONDS:
+                if not submissions and now > begin + 1:
+                    submissions = [clients.submit(node.ask, "POST", "/api/tasks", task) for node in nodes for task in tasks * 4]
+                status, _ = nodes[1].ask("GET", "/livez", seconds=STALL_SECONDS)
+                slowest = max(slowest, time.monotonic() - now)
+                assert status == 200, f"/livez did not answer within {slowest:.1f} s"
+                # The polling interval.
+                time.sleep(0.05)
+        print(f"the slowest /livez took {slowest:.3f} s")
+        assert slowest < 1
+
+        # A submission that needs the stalled disk may time out.
+        responses = [submission.result() for submission in submissions]
+        assert {status for status, _ in responses} <= {202, 504}, responses
+        nodes[0].completed(delayed + [body["id"] for status, body in responses if status == 202])
+        until(lambda: nodes[1].ask("POST", "/api/tasks", tasks[0])[0] == 202, "the node accepts tasks again")
+        for node, start in zip(nodes, logged, strict=True):
+            assert "member dead" not in node.log.read_text()[start:]
