@@ -20,6 +20,7 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     case slots
     case queues
     case sync
+    case ioUring = "io-uring"
     case copies
     case maxQueued = "max-queued"
     case maxQueuedBytes = "max-queued-bytes"

@@ -68,20 +68,21 @@ public enum DurableFile {
         }
         defer { close(descriptor) }
         var bytes: [UInt8] = []
+        var chunk = [UInt8](repeating: 0, count: 16_384)
         while true {
-            let chunk = [UInt8](unsafeUninitializedCapacity: 16_384) { buffer, count in
-                count = Glibc.read(descriptor, buffer.baseAddress, buffer.count)
-                if count < 0 { count = 0 }
+            let count = Glibc.read(descriptor, &chunk, chunk.count)
+            if count == 0 { return bytes }
+            if count < 0 {
+                let code = errno
+                guard code == EINTR else { throw SystemError(operation: "read \(path)", code: code) }
+                continue
             }
-            // `read` fails on a file only where retrying is no use (a directory, a bad disk), and then returns nothing.
-            guard !chunk.isEmpty else { break }
-            guard bytes.count + chunk.count <= limit else {
+            guard bytes.count + count <= limit else {
                 throw SystemError(
                     operation: "read \(path)", code: EFBIG, advice: "at most \(limit) bytes were expected")
             }
-            bytes += chunk
+            bytes += chunk[..<count]
         }
-        return bytes
     }
 
     package static func open(_ path: String, _ flags: Int32) throws(SystemError) -> Int32 {
@@ -116,7 +117,13 @@ public enum DurableFile {
     package static func sync(directory: String) throws(SystemError) {
         let descriptor = try open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         defer { close(descriptor) }
-        try call("sync \(directory)") { fsync(descriptor) }
+        try call("sync \(directory)") { sync(openDirectory: descriptor) }
+    }
+
+    /// `fsync` for a directory: returns 0, or -1 and sets errno. A file system that cannot sync directories counts as success,
+    /// because it offers no other way to make a name durable.
+    package static func sync(openDirectory descriptor: Int32) -> Int32 {
+        fsync(descriptor) == 0 || [EINVAL, EOPNOTSUPP, ENOSYS].contains(errno) ? 0 : -1
     }
 
     /// Reserves room on the disk for the file's first `bytes` bytes; its length stays. As a call of the system: 0, or -1

@@ -7,7 +7,7 @@ import Glibc
 /// Asynchronous operations run on libuv's pool, or by a `WriteRing`, one call of `perform` after the other. Files that are appended to, cut
 /// or synced are kept open, a few at a time. `replace` does not wait for `perform`, since they concern different files.
 ///
-/// On file systems that cannot reserve room (EOPNOTSUPP) `create` goes on without: then an append may fail for lack of
+/// On file systems that cannot reserve room `create` goes on without: then an append may fail for lack of
 /// it.
 ///
 /// `@unchecked`: `waiting` and `isBusy` are only touched on the loop; `files` only before the loop runs, and then by
@@ -27,8 +27,11 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     /// - Parameters:
     ///   - folder: where the files are.
     ///   - loop: where `replace` and `perform` may be called; without one they trap.
-    public convenience init(_ folder: String, on loop: EventLoop? = nil) {
-        self.init(folder, on: loop, calls: SystemCalls())
+    ///   - usesIOUring: false: all writes use the thread pool, and no io_uring system call is made.
+    public convenience init(_ folder: String, on loop: EventLoop? = nil, usesIOUring: Bool = true) {
+        var calls = SystemCalls()
+        if !usesIOUring { calls.ring = { _ in nil } }
+        self.init(folder, on: loop, calls: calls)
     }
 
     init(_ folder: String, on loop: EventLoop?, calls: SystemCalls) {

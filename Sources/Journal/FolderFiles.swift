@@ -167,7 +167,8 @@ final class FolderFiles: @unchecked Sendable {
         do throws(SystemError) {
             try call("reserve \(room) bytes for \(path(name))") { calls.reserve(room, descriptor) }
         } catch {
-            guard error.code == EOPNOTSUPP || error.code == ENOSYS else { throw error }
+            // File systems and seccomp filters report an unsupported `fallocate` with any of these.
+            guard [EOPNOTSUPP, ENOSYS, EINVAL, EPERM].contains(error.code) else { throw error }
         }
     }
 

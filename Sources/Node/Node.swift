@@ -47,7 +47,7 @@ public final class Node: Sendable {
                 attributes: [.posixPermissions: 0o700])
         }
         lock = try held ?? DirectoryLock(configuration.dataDirectory)
-        let volume = DiskVolume(configuration.dataDirectory, on: loop)
+        let volume = DiskVolume(configuration.dataDirectory, on: loop, usesIOUring: configuration.usesIOUring)
         if let kind = NetworkFileSystem.name(of: configuration.dataDirectory) {
             logger.warning(
                 "the data folder is on a network file system: after a cut another process may get its lock, and spoil the journal",

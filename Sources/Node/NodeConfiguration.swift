@@ -52,6 +52,8 @@ public struct NodeConfiguration: Sendable {
     public var registerBytes = 256 << 20
     /// Where plots link to: a URL with `{type}`, `{queue}`, `{from}` and `{to}` in it.
     public var grafana: String?
+    /// Whether the journal writes through io_uring where the kernel allows it.
+    public var usesIOUring = true
     /// When the next segment of the journal begins.
     public var journalSegmentBytes = 64 << 20
     /// What one step of the loop may go through: fewer where a few tasks are to be as much work as a million.

@@ -109,6 +109,9 @@ struct NodeVerb: AsyncParsableCommand {
             """)
     var sync: String?
 
+    @Option(help: "yes or no: whether the journal writes through io_uring where the kernel allows it. (default: yes)")
+    var ioUring: String?
+
     @Option(help: "Nodes that hold each task, 1...5; as the node that founds the cluster says. (default: 2)")
     var copies: String?
 
@@ -213,7 +216,7 @@ struct NodeVerb: AsyncParsableCommand {
             .clusterKey: clusterKey, .open: open,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
             .secrets: secrets,
-            .registerBytes: registerBytes, .grafana: grafana,
+            .registerBytes: registerBytes, .grafana: grafana, .ioUring: ioUring,
             .keepFiles: keepFiles, .metricsQueues: metricsQueues, .logLevel: logLevel, .logFormat: logFormat,
         ]
         return said.compactMapValues { $0 }

@@ -36,6 +36,16 @@ struct FileTests {
         }
     }
 
+    /// Address 0 of a process is not mapped, so reading it gives an I/O error.
+    @Test(arguments: [("/proc/self/mem", EIO), ("/", EISDIR)])
+    func aReadErrorIsNotTheEndOfTheFile(path: String, code: Int32) {
+        let error = #expect(throws: SystemError.self) { try DurableFile.read(path, upTo: 100) }
+        #expect(error?.code == code)
+    }
+
+    /// procfs answers `fsync` with EINVAL.
+    @Test func aDirectoryThatCannotBeSyncedIsNoError() throws { try DurableFile.sync(directory: "/proc") }
+
     @Test func aMissingDirectoryIsAnErrorThatNamesIt() async throws {
         try await withDirectory { directory in
             let path = directory + "/missing/f"

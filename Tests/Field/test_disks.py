@@ -1,7 +1,8 @@
-"""Disks that take their time."""
+"""Disks that take their time, and system calls that are refused."""
 
 import time
 
+import pytest
 from machines import until
 
 SLOW = r"""
@@ -54,3 +55,35 @@ def test_a_backup_with_a_slow_disk_is_changed_and_named(network):
     for node in (nodes[0], nodes[2]):
         until(lambda: is_quick(node), lambda: f"tasks of {node.name} wait for quick disks only: {node.cluster['ledgers']}")  # noqa: B023
     assert "to write something down" in nodes[0].warns("the disk of node-2 takes")
+
+
+RESTRICTED = r"""
+#include <errno.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+#define RULE(call, action) BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 1), BPF_STMT(BPF_RET | BPF_K, action)
+__attribute__((constructor)) static void restrict_calls(void) {
+    struct sock_filter rules[] = {BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0), %s, BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW)};
+    struct sock_fprog filter = {sizeof rules / sizeof *rules, rules};
+    if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) || prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter)) _exit(70);
+}
+"""
+
+
+@pytest.mark.parametrize(
+    ("rule", "environment"),
+    [
+        ("RULE(SYS_io_uring_setup, SECCOMP_RET_KILL_PROCESS)", {"APUS_IO_URING": "no"}),
+        ("RULE(SYS_fallocate, SECCOMP_RET_ERRNO | EINVAL)", {}),
+        # Files are synced with fdatasync, so this concerns only directories.
+        ("RULE(SYS_fsync, SECCOMP_RET_ERRNO | EINVAL)", {}),
+    ], ids=["io_uring", "fallocate", "directory-fsync"])
+def test_a_node_works_without_an_optional_system_call(network, rule, environment):
+    node = network.machine().node(environment={**network.preload(RESTRICTED % rule), **environment})
+    until(lambda: node.process.poll() is not None or node.ask("GET", "/readyz")[0] == 200, "the node is ready")
+    assert node.process.poll() is None, node.log.read_text()
+    for task in [{"task_type": "noop"}, {"task_type": "email", "payload": {"to": "ann@example.org"}}]:
+        node.completed(node.submit(task), 10)

@@ -158,6 +158,7 @@ struct NodeRunner {
         configuration.whenEnded = traces?.take
         configuration.fileAge = settings.keepFiles == 0 ? nil : .seconds(86_400 * settings.keepFiles)
         configuration.registerBytes = settings.registerBytes
+        configuration.usesIOUring = settings.usesIOUring
         configuration.grafana = settings.grafana
         configuration.metricsQueues = settings.metricsQueues
         configuration.signsCallbacks = settings.callbackSecrets != nil

@@ -82,6 +82,8 @@ struct NodeSettings: Equatable, Sendable {
     var keepFiles: Int
     /// What the register of ended tasks may take: 0, or 1 MiB to 64 GiB. 256 MiB
     var registerBytes: Int
+    /// Whether the journal may use io_uring. `yes`
+    var usesIOUring: Bool
     /// Where plots link to. Nil: nowhere.
     var grafana: String?
     /// Queues that have metrics of their own: 0...1000. 50
@@ -137,6 +139,7 @@ extension NodeSettings {
                 "--queues names \(queues.count) queues: a node takes all, or \(Limits.queuesOfWorker) at most")
         }
         sync = reader.sync()
+        usesIOUring = !reader.isSaid(.ioUring) || reader.yesOrNo(.ioUring)
         copies = reader.number(.copies, standard: 2, in: Self.copiesRange)
         onSplit = reader.word(.onSplit, standard: .survive)
         maxQueued = reader.number(.maxQueued, standard: 1_000_000, in: Self.maxQueuedRange)
@@ -215,6 +218,7 @@ extension NodeSettings {
             case .slots: (setting, String(slots))
             case .queues: (setting, queues.isEmpty ? "-" : queues.joined(separator: ","))
             case .sync: (setting, sync.setting)
+            case .ioUring: (setting, usesIOUring ? "yes" : "no")
             case .copies: (setting, String(copies))
             case .maxQueued: (setting, String(maxQueued))
             case .maxQueuedBytes: (setting, String(maxQueuedBytes))

@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusTaskExecution
 import Foundation
 
@@ -50,7 +51,7 @@ final class BackupFolder: BackupShelf {
             guard fdatasync(file.number) == 0 else { throw Descriptor.failure("sync", temporary) }
             guard rename(temporary, final) == 0 else { throw Descriptor.failure("rename", temporary) }
             let folder = try Descriptor(open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), "open", path)
-            guard fsync(folder.number) == 0 else { throw Descriptor.failure("sync", path) }
+            guard DurableFile.sync(openDirectory: folder.number) == 0 else { throw Descriptor.failure("sync", path) }
             try Self.tidy(path, before: name, keeping: keep)
         }
         return .init("file", .string(final))

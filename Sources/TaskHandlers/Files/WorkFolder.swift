@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusTaskExecution
 import Foundation
 
@@ -77,7 +78,9 @@ struct WorkFolder: Sendable {
             throw error
         }
         // Else a power cut could undo the rename after the task was reported as done.
-        guard fsync(parent.number) == 0 else { throw Descriptor.failure("sync the folder of", name) }
+        guard DurableFile.sync(openDirectory: parent.number) == 0 else {
+            throw Descriptor.failure("sync the folder of", name)
+        }
     }
 
     /// Appends `line` with one write, so that lines of several processes never mix.
