@@ -17,7 +17,8 @@ import ApusSealing
 /// still.
 ///
 /// A Redis in cluster mode spreads keys over its shards. There the cluster's name is a hash tag, so that one shard has all of them; the
-/// greeting finds out which.
+/// greeting finds out which. The client remembers the other servers, and tries them in turn with the configured one after a failure.
+/// `ASK` is not followed: while the slot migrates, calls fail and their callers retry.
 ///
 /// With TLS the files that the address names are read for each attempt, so a renewed certificate needs no restart.
 ///
@@ -61,6 +62,8 @@ final class RedisClient: @unchecked Sendable {
     private(set) var caution: String?
     private var memoryDue = Instant.zero
     private var isSharded = false
+    /// The servers of a Redis Cluster, as last reported by one of them.
+    private var knownServers: [Address] = []
     /// Another shard has been asked since the host was looked up.
     private var hasFollowed = false
     /// Nil: without TLS, or not read yet.
@@ -77,7 +80,14 @@ final class RedisClient: @unchecked Sendable {
 
     var isConnected: Bool { if case .open = state { true } else { false } }
     /// Of every key.
-    var prefix: String { isSharded ? "apus:{\(cluster)}:" : "apus:\(cluster):" }
+    var prefix: String { isSharded ? taggedPrefix : plainPrefix }
+    private var plainPrefix: String { "apus:\(cluster):" }
+    private var taggedPrefix: String { "apus:{\(cluster)}:" }
+
+    private var configuredServer: Address { Address(host: url.host, port: url.port) }
+    /// Connection attempts cycle through these.
+    private var candidates: [Address] { [configuredServer] + knownServers.filter { $0 != configuredServer } }
+    private var candidate: Address { candidates[failures % candidates.count] }
 
     func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {
         guard case .idle = state else { preconditionFailure("A registry is started once.") }
@@ -172,10 +182,7 @@ final class RedisClient: @unchecked Sendable {
         state = .resolving
         attempt += 1
         hasFollowed = false
-        let server = Address(host: url.host, port: url.port)
-        guard let tls = url.tls, trust == nil || !tls.files.isEmpty else {
-            return connect(to: server, called: url.host)
-        }
+        guard let tls = url.tls, trust == nil || !tls.files.isEmpty else { return connect(to: candidate) }
         loop.offload {
             Result { () throws(SystemError) in try tls.trust() }
         } completion: { [weak self, attempt] result in
@@ -183,20 +190,21 @@ final class RedisClient: @unchecked Sendable {
             switch result {
             case .success(let read):
                 trust = read
-                connect(to: server, called: url.host)
+                connect(to: candidate)
             case .failure(let error): rest(after: .unavailable(error.description))
             }
         }
     }
 
-    /// - Parameter name: what its certificate has to say.
-    private func connect(to server: Address, called name: String) {
+    private func connect(to server: Address) {
+        // A shard that is told by its number mostly has the certificate of the whole cluster.
+        let name = Self.isNumeric(server.host) && !Self.isNumeric(url.host) ? url.host : server.host
         loop.resolve(server.host) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
             switch result {
-            // A host of several addresses is tried at the next one after each failure.
+            // A host of several addresses is tried at the next one in each cycle.
             case .success(let hosts):
-                dial(Address(host: hosts[failures % hosts.count], port: server.port), called: name)
+                dial(Address(host: hosts[failures / candidates.count % hosts.count], port: server.port), called: name)
             case .failure(let error): rest(after: .unavailable(error.description))
             }
         }
@@ -245,6 +253,7 @@ final class RedisClient: @unchecked Sendable {
         if url.database != 0 { commands.append(["SELECT", .text(String(url.database))]) }
         commands.append(["INFO", "server"])
         commands.append(["INFO", "memory"])
+        commands += RedisSharding.probes(plainPrefix: plainPrefix, taggedPrefix: taggedPrefix)
         for script in RedisScript.allCases { commands.append(["SCRIPT", "LOAD", .text(script.source)]) }
         pipeline(commands, on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
@@ -263,16 +272,29 @@ final class RedisClient: @unchecked Sendable {
         }
         let introduction = rest.popFirst()
         let runID = Self.field("run_id", of: introduction)
-        // A user of little rights may not be told: then every connection is taken for one to another store.
-        var isRefused = false
-        if case .error? = introduction { isRefused = true }
-        guard runID != nil || isRefused else {
+        // An ACL may deny INFO, and compatible servers may omit the run ID. Every connection then counts as one to another store.
+        switch introduction {
+        case .error?: break
+        case .bytes(let info)? where info.contains(UInt8(ascii: ":")): break
+        default:
             let answer = introduction?.kind ?? "nothing"
             return link.close(
                 .refused("Redis at \(link.address) does not introduce itself: it answers INFO with \(answer)"))
         }
-        isSharded = Self.field("redis_mode", of: introduction) == Array("cluster".utf8)
+        let mode = Self.field("redis_mode", of: introduction) ?? Self.field("server_mode", of: introduction)
+        guard mode != Array("sentinel".utf8) else {
+            return link.close(
+                .refused("\(link.address) is a Redis Sentinel, which is not supported: set --registry to the primary"))
+        }
         caution = Self.caution(about: rest.popFirst(), at: link.address)
+        isSharded =
+            RedisSharding.needsHashTags(plain: rest.popFirst(), tagged: rest.popFirst())
+            || mode == Array("cluster".utf8)
+        // A remembered address may have been reassigned to an unrelated server.
+        guard isSharded || candidate == configuredServer else {
+            return link.close(.refused("Redis at \(link.address) is no longer part of the Redis Cluster"))
+        }
+        if !isSharded { knownServers = [] }
         digests = [:]
         for (script, answer) in zip(RedisScript.allCases, rest) {
             // Without a digest the script is sent each time, and an error of Redis comes to light there.
@@ -286,7 +308,18 @@ final class RedisClient: @unchecked Sendable {
             state = .open(link)
             failures = 0
             probeDue = loop.now + settings.probeEvery
+            refreshKnownServers(on: link)
             observer(.connected(isFresh: isFresh || isOtherRun))
+        }
+    }
+
+    /// Keeps the previous list if the ACL denies the command.
+    private func refreshKnownServers(on link: RedisLink) {
+        guard isSharded else { return }
+        pipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
+            guard let self, attempt == self.attempt, case .success(let values) = result else { return }
+            let servers = RedisSharding.servers(in: values.first, from: link.address)
+            if !servers.isEmpty { knownServers = servers }
         }
     }
 
@@ -312,15 +345,15 @@ final class RedisClient: @unchecked Sendable {
                 sentinel = present
                 completion(isFresh)
             } else if case .error(let text) = values[1], !text.hasPrefix("WRONGTYPE") {
-                if case .greeting = state, !hasFollowed, let shard = Self.shard(in: text) {
+                if case .greeting = state, !hasFollowed,
+                    let shard = RedisSharding.redirect(in: text, from: link.address)
+                {
                     hasFollowed = true
                     // What the link to the first shard still says is of no interest.
                     attempt += 1
                     link.close(.stopped)
                     state = .resolving
-                    // A shard that is told by its number mostly has the certificate of the whole cluster.
-                    let hasClusterName = Self.isNumeric(shard.host) && !Self.isNumeric(url.host)
-                    return connect(to: shard, called: hasClusterName ? url.host : shard.host)
+                    return connect(to: shard)
                 }
                 link.close(.refused("Redis at \(link.address) refuses to work: \(text)"))
             } else {
@@ -339,12 +372,6 @@ final class RedisClient: @unchecked Sendable {
 
     private static func isNumeric(_ host: String) -> Bool {
         host.contains(":") || host.allSatisfy { $0.isNumber || $0 == "." }
-    }
-
-    /// The address in `MOVED 3999 10.0.0.7:6381`.
-    private static func shard(in text: String) -> Address? {
-        let words = text.split(separator: " ")
-        return words.count == 3 && words[0] == "MOVED" ? Address(String(words[2])) : nil
     }
 
     // MARK: - Sweeping
@@ -368,6 +395,7 @@ final class RedisClient: @unchecked Sendable {
         }
         guard loop.now >= memoryDue else { return }
         memoryDue = loop.now + Limits.memoryInterval
+        refreshKnownServers(on: link)
         pipeline([["INFO", "memory"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
             caution = Self.caution(about: values.first, at: link.address)

@@ -19,6 +19,8 @@ extension Limits {
     static let registryMemberKeys = 4096
     /// One result's document: the result and the error, escaped, with what surrounds them.
     package static let registryDocumentBytes = 20 << 20
+    /// Servers of a Redis Cluster that a client remembers for failover.
+    static let registryServers = 16
     /// Databases of a Redis.
     static let redisDatabase = 1_000_000
 }

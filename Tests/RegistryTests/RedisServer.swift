@@ -11,6 +11,7 @@ final class RedisServer {
     var busPort: UInt16 { ports.bus.number }
     private let ports: (clients: HeldPort, bus: HeldPort)
     private let directory: String
+    private let program: String
     private let arguments: [String]
     private var process: Process?
 
@@ -18,7 +19,12 @@ final class RedisServer {
         let description: String
     }
 
-    init(arguments: [String] = []) throws {
+    static let redis = "/usr/bin/redis-server"
+    static let valkey: String? = (ProcessInfo.processInfo.environment["PATH"] ?? "").split(separator: ":")
+        .map { String($0) + "/valkey-server" }.first(where: FileManager.default.isExecutableFile(atPath:))
+
+    init(program: String = redis, arguments: [String] = []) throws {
+        self.program = program
         ports = (try HeldPort(), try HeldPort())
         directory = FileManager.default.temporaryDirectory.appendingPathComponent("apus-\(UUID().uuidString)").path
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
@@ -32,10 +38,16 @@ final class RedisServer {
     /// Starts it, or starts it again. Returns when it accepts connections.
     func start() async throws {
         let process = Process()
-        process.executableURL = URL(fileURLWithPath: "/usr/bin/redis-server")
+        process.executableURL = URL(fileURLWithPath: program)
         process.arguments =
             ["--port", "\(port)", "--bind", "127.0.0.1", "--dir", directory, "--save", "", "--appendonly", "no"]
             + (arguments.contains("--cluster-enabled") ? ["--cluster-port", "\(busPort)"] : []) + arguments
+        if arguments.contains("--sentinel") {
+            // A Sentinel needs a configuration file that it can rewrite.
+            let file = directory + "/sentinel.conf"
+            try Data().write(to: URL(fileURLWithPath: file))
+            process.arguments = [file, "--port", "\(port)", "--bind", "127.0.0.1"] + arguments
+        }
         process.standardOutput = FileHandle.nullDevice
         process.standardError = FileHandle.nullDevice
         try process.run()

@@ -1,0 +1,129 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusRegistry
+
+/// Redis Cluster and Valkey, with real servers.
+@Suite(.timeLimit(.minutes(1))) struct RedisClusterTests {
+    /// Runs `body` with a cluster whose first server owns all slots.
+    private func withCluster(
+        of count: Int, program: String = RedisServer.redis, arguments: [String] = [],
+        _ body: ([RedisServer]) async throws -> Void
+    ) async throws {
+        let common = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000", "--repl-diskless-sync-delay", "0"]
+        let servers = try (0..<count).map { _ in try RedisServer(program: program, arguments: common + arguments) }
+        defer { for server in servers { server.end() } }
+        for server in servers { try await server.start() }
+        try servers[0].cli("cluster", "addslotsrange", "0", "16383")
+        for server in servers.dropFirst() {
+            try server.cli("cluster", "meet", "127.0.0.1", "\(servers[0].port)", "\(servers[0].busPort)")
+        }
+        for server in servers { try await until { try server.cli("cluster", "info").contains("cluster_state:ok") } }
+        try await body(servers)
+    }
+
+    /// The suite's time limit is the deadline.
+    private func until(_ condition: () async throws -> Bool) async throws {
+        while try await !condition() { try await Task.sleep(for: .milliseconds(20)) }
+    }
+
+    private func write(_ number: UInt64, to fixture: Fixture) async throws -> WriteOutcome {
+        let result = StoredResult(
+            id: TaskID(high: 1, low: number), token: token(1, 1, 1), document: Array("{}".utf8), ttl: .seconds(60))
+        return try await fixture.call { $0.writeResult(result, $1) }
+    }
+
+    private func expectResultsAreStored(through server: RedisServer, login: String = "") async throws {
+        try await withRegistry(url: "redis://\(login)127.0.0.1:\(server.port)") { fixture in
+            let first = try await fixture.events.wait(count: 1)[0]
+            try #require(first.isConnection, "\(first)")
+            #expect(try await write(UInt64(server.port), to: fixture) == .written)
+        }
+    }
+
+    @Test(.enabled(if: RedisServer.valkey != nil, "valkey-server is not on the PATH"))
+    func valkeyInClusterModeStoresResults() async throws {
+        try await withCluster(of: 2, program: try #require(RedisServer.valkey)) { servers in
+            for server in servers { try await expectResultsAreStored(through: server) }
+        }
+    }
+
+    @Test func clusterModeIsDetectedWithoutINFO() async throws {
+        try await withCluster(of: 2) { servers in
+            for (user, keys) in [("wide", "~*"), ("narrow", "~apus:{test}:*")] {
+                for server in servers {
+                    try server.cli("acl", "setuser", user, "on", ">p", keys, "+@all", "-info", "-cluster")
+                }
+                try servers[0].cli("flushall")
+                for server in servers { try await expectResultsAreStored(through: server, login: "\(user):p@") }
+            }
+        }
+    }
+
+    @Test func aRedirectWithoutAHostIsFollowed() async throws {
+        try await withCluster(of: 2, arguments: ["--cluster-preferred-endpoint-type", "unknown-endpoint"]) { servers in
+            try await expectResultsAreStored(through: servers[1])
+        }
+    }
+
+    @Test(
+        arguments: [
+            ("MOVED 5718 10.0.0.7:6381", "10.0.0.7"), ("MOVED 5718 ::1:6381", "::1"), ("MOVED 5718 [::1]:6381", "::1"),
+            ("MOVED 5718 :6381", "10.0.0.1"), ("MOVED 5718 redis-2.example:6381", "redis-2.example"),
+            ("MOVED 5718 ?:6381", nil), ("MOVED 5718 host:0", nil), ("MOVED 5718 host", nil),
+            ("ASK 5718 host:6381", nil),
+        ] as [(String, String?)])
+    func redirectsAreParsed(error: String, host: String?) {
+        let address = RedisSharding.redirect(in: error, from: Address(host: "10.0.0.1", port: 6379))
+        #expect(address == host.map { Address(host: $0, port: 6381) })
+    }
+
+    @Test func aFailoverOfTheConfiguredServerIsFollowed() async throws {
+        try await withCluster(of: 2) { servers in
+            let (primary, replica) = (servers[0], servers[1])
+            try replica.cli("cluster", "replicate", try primary.cli("cluster", "myid"))
+            // Redis lists a replica only after it has replicated something.
+            try await until {
+                try primary.cli("incr", "counter")
+                return try primary.cli("cluster", "slots").split(separator: "\n").contains("\(replica.port)")
+            }
+            try await withRegistry(url: "redis://127.0.0.1:\(primary.port)") { fixture in
+                try await fixture.connected()
+                #expect(try await write(1, to: fixture) == .written)
+                primary.crash()
+                try replica.cli("cluster", "failover", "takeover")
+                try await fixture.connected(2)
+                #expect(try await write(2, to: fixture) == .written)
+            }
+        }
+    }
+
+    @Test func resultsAreStoredAgainAfterTheSlotHasMigrated() async throws {
+        try await withCluster(of: 2) { servers in
+            let (source, target) = (servers[0], servers[1])
+            let slot = try source.cli("cluster", "keyslot", "{test}")
+            let (sourceID, targetID) = (try source.cli("cluster", "myid"), try target.cli("cluster", "myid"))
+            try await withRegistry(url: "redis://127.0.0.1:\(source.port)") { fixture in
+                try await fixture.connected()
+                try await until { try target.cli("cluster", "setslot", slot, "importing", sourceID) == "OK" }
+                try await until { try source.cli("cluster", "setslot", slot, "migrating", targetID) == "OK" }
+                await #expect(throws: RegistryError.self) { try await write(1, to: fixture) }
+                try source.cli("migrate", "127.0.0.1", "\(target.port)", "apus:{test}:sentinel", "0", "5000")
+                for server in [target, source] { try server.cli("cluster", "setslot", slot, "node", targetID) }
+                try await fixture.connected(2)
+                #expect(try await write(1, to: fixture) == .written)
+            }
+        }
+    }
+
+    @Test func aSentinelIsRejectedWithTheFix() async throws {
+        let server = try RedisServer(arguments: ["--sentinel"])
+        defer { server.end() }
+        try await server.start()
+        try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
+            let events = try await fixture.events.wait(count: 1)
+            guard case .disconnected(.refused(let text)) = events[0] else { return unexpected(events) }
+            #expect(text.contains("Sentinel, which is not supported"))
+        }
+    }
+}
