@@ -67,10 +67,10 @@ class Authority:
                      "-out", f"{name}.pem", "-startdate", f"{first:%Y%m%d%H%M%SZ}", "-enddate", f"{last:%Y%m%d%H%M%SZ}")
         return last
 
-    def pair(self, names="IP:127.0.0.1,DNS:localhost", begins=-1, ends=89, kind=EC):
+    def pair(self, names="IP:127.0.0.1,DNS:localhost", begins=-1, ends=89, kind=EC, common_name=None):
         """`begins`, `ends`: days from now."""
-        name = f"pair-{next(self.numbers)}"
-        last = self.sign(name, "signer", kind, [f"subjectAltName={names}"], begins, ends)
+        name = common_name or f"pair-{next(self.numbers)}"
+        last = self.sign(name, "signer", kind, [f"subjectAltName={names}"] if names else [], begins, ends)
         certificate = self.folder / f"{name}.pem"
         certificate.write_text(certificate.read_text() + (self.folder / "signer.pem").read_text())
         return Pair(certificate, self.folder / f"{name}.key", last)

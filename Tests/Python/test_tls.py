@@ -357,6 +357,7 @@ def test_a_redis_in_cluster_mode_leads_to_its_shard(start, redis, authority):
 @pytest.mark.parametrize("pair, address, warning", [
     ({}, "rediss://127.0.0.1:{port}", "unable to get local issuer certificate"),
     ({"names": "DNS:other.example"}, "rediss://localhost:{port}?ca={ca}", "hostname mismatch"),
+    ({"names": None, "common_name": "localhost"}, "rediss://localhost:{port}?ca={ca}", "hostname mismatch"),
     ({"names": "DNS:localhost"}, "rediss://127.0.0.1:{port}?ca={ca}", "IP address mismatch"),
     ({"begins": -2, "ends": -1}, "rediss://127.0.0.1:{port}?ca={ca}", "certificate has expired"),
 ])

@@ -43,6 +43,8 @@ private final class Checking: TLSRole {
         guard !name.isEmpty else { throw TLSFailure("there is no name to check its certificate by") }
         let session = try TLSSession(trust.context, isDialler: true)
         guard X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(session.ssl), name) != 1 else { return session }
+        // By default OpenSSL falls back to the common name, which RFC 9525 forbids.
+        SSL_set_hostflags(session.ssl, UInt32(X509_CHECK_FLAG_NEVER_CHECK_SUBJECT))
         try TLSFailure.check(SSL_set1_host(session.ssl, name))
         // Only names are announced (RFC 6066, 3).
         try TLSFailure.check(apus_tls_set_server_name(session.ssl, name))
