@@ -26,7 +26,7 @@ public enum MailClient {
 
 /// A mail, and what its server is told beside it.
 public struct Mail: Sendable {
-    /// `smtp://HOST:PORT`, or `smtps:` for one that is encrypted from its first byte.
+    /// `smtp://HOST:PORT`, or `smtps:` for one that is encrypted from its first byte. An optional path is the EHLO name.
     public var server: String
     public var sender: String
     public var recipients: [String]
@@ -34,7 +34,7 @@ public struct Mail: Sendable {
     /// For its login. Nothing is sent without encryption then, nor to a server that cannot prove who it is.
     public var user: String?
     public var password: String?
-    /// A file with the certificates to believe; nil: those of the system.
+    /// A file with the only CA certificates to trust, which makes TLS mandatory. Nil: those of the system.
     public var certificates: String?
     public var connectLimit = Duration.seconds(10)
     /// For each of the server's answers, and for each part of the mail.
@@ -62,6 +62,8 @@ public enum MailReply: Hashable, Sendable {
     case taken
     /// - Parameter text: all that the server says of it, with its code; and whom it concerns, if that is one recipient.
     case refused(code: Int, text: String)
+    /// The server rejected the connection, the EHLO name or the login, which says nothing about this mail.
+    case sessionRefused(String)
     /// It got nothing, since its certificate does not prove who it is; why.
     case distrusted(String)
 }

@@ -17,7 +17,9 @@ final class MailExchange: @unchecked Sendable {
     private var command = ""
     /// The lines of the answer that is being read.
     private var answer: [String] = []
-    private var refusal: (code: Int, text: String)?
+    private var refusal: MailReply?
+    /// Whether `MAIL FROM` was sent. Earlier replies cannot concern the mail.
+    private var hasStartedTransaction = false
 
     init(_ mail: Mail) { self.mail = mail }
 
@@ -93,10 +95,9 @@ final class MailExchange: @unchecked Sendable {
             }, me)
     }
 
-    /// A server without a login gets STARTTLS if it can, whoever it is: what anybody could read else is read by fewer then.
+    /// A login or a CA file requires verified TLS. Otherwise STARTTLS is opportunistic, and the certificate is not checked.
     private func prepareEncryption(_ easy: UnsafeMutableRawPointer) {
-        let hasLogin = mail.user != nil
-        apus_curl_set_long(easy, CURLOPT_USE_SSL, hasLogin ? apus_curl_tls_required : apus_curl_tls_optional)
+        apus_curl_set_long(easy, CURLOPT_USE_SSL, mayBeOpen ? apus_curl_tls_optional : apus_curl_tls_required)
         if let user = mail.user { apus_curl_set_text(easy, CURLOPT_USERNAME, user) }
         if let password = mail.password { apus_curl_set_text(easy, CURLOPT_PASSWORD, password) }
         trustCertificates(in: mail.certificates, for: easy)
@@ -129,6 +130,7 @@ final class MailExchange: @unchecked Sendable {
 
     private func note(_ bytes: UnsafeRawBufferPointer) {
         command = String(decoding: bytes.prefix { $0 != 0x0D && $0 != 0x0A }, as: UTF8.self)
+        if command.hasPrefix("MAIL FROM:") { hasStartedTransaction = true }
     }
 
     /// A line of an answer: `550-5.1.1 There is`, and in the last one a blank after the code.
@@ -146,7 +148,14 @@ final class MailExchange: @unchecked Sendable {
         var text = "\(code) " + answer.map { $0.dropFirst(4) }.joined(separator: " ")
         let recipient = command.hasPrefix("RCPT TO:<") ? command.dropFirst(9).prefix { $0 != ">" } : ""
         if !recipient.isEmpty, !text.contains(recipient) { text += " (\(recipient))" }
-        refusal = (code, text)
+        refusal = concernsSession(code, text) ? .sessionRefused(text) : .refused(code: code, text: text)
+    }
+
+    /// Servers also reject a session late: with 530 if it lacks a login or TLS (RFC 4954, RFC 3207), and Postfix and Exim
+    /// report a bad EHLO name in their reply to `MAIL` or `RCPT`.
+    private func concernsSession(_ code: Int, _ text: String) -> Bool {
+        !hasStartedTransaction || code == 530
+            || text.lowercased().split(separator: " ").contains { ["helo", "ehlo", "helo/ehlo"].contains($0) }
     }
 
     // MARK: The end
@@ -161,7 +170,7 @@ final class MailExchange: @unchecked Sendable {
         case CURLE_COULDNT_RESOLVE_HOST: return .failure(.unknownHost)
         case CURLE_PEER_FAILED_VERIFICATION, CURLE_SSL_CACERT_BADFILE: return .success(.distrusted(text))
         default:
-            if let refusal { return .success(.refused(code: refusal.code, text: refusal.text)) }
+            if let refusal { return .success(refusal) }
             return .failure(sentBytes > 0 ? .broken(text) : .unreachable(text))
         }
     }

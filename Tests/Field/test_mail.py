@@ -1,6 +1,8 @@
 """Mail servers as they are: slow, particular about their recipients, and with certificates of their own."""
 
 import importlib.util
+import pathlib
+import shutil
 import sys
 
 import pytest
@@ -37,16 +39,25 @@ while True:
 """
 
 
+def certificate(file, key):
+    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", f"/CN={file.stem}", "-addext",
+        "subjectAltName=IP:10.77.0.254", "-keyout", key, "-out", file)
+
+
 @pytest.fixture
-def node(network):
-    """With a mail server that has made its certificate itself, and is slow."""
+def server(network):
+    """A mail server that has made its certificate itself, and is slow. Returns its address."""
     folder = network.folder
-    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=mail", "-keyout", folder / "key.pem", "-out",
-        folder / "own.pem")
+    certificate(folder / "own.pem", folder / "key.pem")
     with open(folder / "mails", "wb") as log:
         network.start([sys.executable, "-c", SERVER, folder], network.hub, stdout=log)
     until(lambda: "ready" in mails(network), "the mail server is ready")
-    made = network.machine().node("--smtp", "smtp://10.77.0.254:2525")
+    return "smtp://10.77.0.254:2525"
+
+
+@pytest.fixture
+def node(network, server):
+    made = network.machine().node("--smtp", server)
     until(lambda: made.ask("GET", "/readyz")[0] == 200, "the node is ready")
     return made
 
@@ -81,3 +92,20 @@ def test_what_the_server_says_of_a_recipient_is_told(node):
     (id,) = mail(node, 0, "nobody@example.org")
     task = until(lambda: (task := node.ask("GET", f"/api/tasks/{id}?wait=5")[1])["status"] == "failed" and task, "it fails for good")
     assert "550 5.1.1 no such user here (nobody@example.org)" in task["error"]["message"]
+
+
+@pytest.mark.parametrize(("option", "is_sent"), [("own.pem", True), ("other.pem", False)])
+def test_a_ca_file_replaces_the_authorities_of_the_system(network, server, option, is_sent):
+    machine = network.machine()
+    # `ip netns exec` mounts this over /etc/ssl, so only this machine's system trusts the server.
+    trusted = pathlib.Path("/etc/netns", machine.space, "ssl/certs")
+    trusted.mkdir(parents=True)
+    shutil.copy(network.folder / "own.pem", trusted)
+    run("openssl", "rehash", trusted)
+    certificate(network.folder / "other.pem", network.folder / "other.key")
+    node = machine.node("--smtp", f"{server}?ca={network.folder / option}")
+    until(lambda: node.ask("GET", "/readyz")[0] == 200, "the node is ready")
+    (id,) = node.submit({"task_type": "email", "payload": {"to": "ann@example.org", "subject": "0"}, "max_retries": 0})
+    task = until(lambda: (task := node.ask("GET", f"/api/tasks/{id}?wait=5")[1])["status"] in ("completed", "failed") and task, "it ends")
+    assert ("takes 0" in mails(network)) == is_sent
+    assert is_sent or "only the certificates in" in task["error"]["message"]

@@ -15,6 +15,7 @@ import Testing
         ("smtp://mail.example", "smtp://mail.example:587", false),
         (" smtps://ann:se%40cret@mail.example/\n", "smtps://mail.example:465", true),
         ("smtp://[::1]:2525?ca=/etc/own.pem", "smtp://[::1]:2525", false),
+        ("smtp://mail.example/app.example.org", "smtp://mail.example:587/app.example.org", false),
     ])
     func anAddressIsUnderstood(text: String, url: String, hasPassword: Bool) throws {
         let server = try MailServer(text)
@@ -22,7 +23,10 @@ import Testing
         #expect(!"\(server) \(String(reflecting: server))".contains("cret"))
     }
 
-    @Test(arguments: ["mail.example", "http://mail.example", "smtp://", "smtp://a/b", "smtp://a?x=1"])
+    @Test(arguments: [
+        "mail.example", "http://mail.example", "smtp://", "smtp://a/b/c", "smtp://a/b%0D%0Ac", "smtp://ann:12/cret@a",
+        "smtp://a?x=1", "smtp://a?ca",
+    ])
     func whatIsNoneIsRefused(text: String) { #expect(throws: MailServer.Invalid.self) { try MailServer(text) } }
 
     private static let script = """
@@ -36,9 +40,16 @@ import Testing
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         context.load_cert_chain(folder + '/ca.pem', folder + '/key.pem')
         class Handler:
+            async def handle_EHLO(self, server, session, envelope, name, responses):
+                if name == 'banned': return ['550 go away']
+                session.host_name = name
+                return [line for line in responses if name != 'no-tls' or 'STARTTLS' not in line]
             async def handle_RCPT(self, server, session, envelope, address, options):
                 if address.startswith('nobody'): return '550-5.1.1 There is\\r\\n550 5.1.1 no such user'
                 if address.startswith('later'): return '451 try again later'
+                if address.startswith('strict') and session.host_name != 'app.example.org':
+                    return f'504 5.5.2 <{session.host_name}>: Helo command rejected: need fully-qualified hostname'
+                if address.startswith('members'): return '530 5.7.0 Authentication required'
                 envelope.rcpt_tos.append(address)
                 return '250 OK'
             async def handle_DATA(self, server, session, envelope):
@@ -89,7 +100,14 @@ import Testing
         for (wrong, recipient, isRetryable, words) in [
             (address, "nobody@example.com", false, "550 5.1.1 There is 5.1.1 no such user (nobody@example.com)"),
             (address, "later@example.com", true, "451 try again later"),
-            ("smtp://ann:wrong@localhost:\(port)?ca=\(work.path)/ca.pem", "ann@example.com", false, "535"),
+            ("smtp://ann:wrong@localhost:\(port)?ca=\(work.path)/ca.pem", "ann@example.com", true, "535"),
+            (address, "strict@example.com", true, "Helo command rejected"),
+            (address, "members@example.com", true, "530"),
+            (
+                "smtp://ann:secret@localhost:\(port)/banned?ca=\(work.path)/ca.pem", "ann@example.com", true,
+                "550 go away"
+            ),
+            ("smtp://localhost:\(port)/no-tls?ca=\(work.path)/ca.pem", "ann@example.com", true, "STARTTLS"),
             // Nothing is told to a server that cannot prove who it is.
             ("smtp://ann:secret@localhost:\(port)", "ann@example.com", true, "?ca=FILE"),
             ("smtp://localhost:1", "ann@example.com", true, "connect"),
@@ -103,6 +121,15 @@ import Testing
                 "\(recipient): \(error?.message ?? "")")
         }
     }
+
+    @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func thePathIsTheEHLOName() async throws {
+        let server = try Oracle.Conversation(Self.script, work.path)
+        defer { server.end() }
+        let port = try #require(try await server.answer()["port"]?.count)
+        _ = try await send("smtp://localhost:\(port)/app.example.org", #"{"to":"strict@example.com"}"#)
+        #expect(try await server.answer()["to"] == .array([.string("strict@example.com")]))
+    }
+
     /// Who has no login tells no secret: an encryption with anybody is better than none.
     @Test(.enabled(if: Oracle.hasMailServer, "aiosmtpd is missing")) func anUnknownCertificateDoesWithoutALogin()
         async throws

@@ -6,8 +6,8 @@ import Foundation
 /// The server that takes the mails of a node: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for one that is encrypted from its
 /// first byte, with `USER:PASSWORD@` before the host for a login.
 ///
-/// What begins without encryption changes to it (STARTTLS) if the server can; with a login it has to. `?ca=FILE` names the
-/// certificates to believe instead of those of the system.
+/// What begins without encryption changes to it (STARTTLS) if the server can; with a login or `?ca=FILE` it has to.
+/// That file replaces the system's CA certificates. A path, as in `smtp://HOST/app.example.org`, sets the EHLO name.
 ///
 /// The password shows in no description of the value.
 public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomReflectable {
@@ -23,15 +23,26 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
     public init(_ text: String) throws(Invalid) {
         let text = text.trimmingCharacters(in: .whitespacesAndNewlines)
         guard let parts = URLComponents(string: text), let scheme = parts.scheme, ["smtp", "smtps"].contains(scheme),
-            let host = parts.host, !host.isEmpty, parts.path.isEmpty || parts.path == "/",
-            (parts.queryItems ?? []).allSatisfy({ $0.name == "ca" })
+            let host = parts.host, !host.isEmpty, Self.isEHLOName(parts.path.dropFirst()),
+            (parts.queryItems ?? []).allSatisfy({ $0.name == "ca" && $0.value != nil })
         else {
             // Not what it is instead: that may hold a password.
-            throw Invalid(description: "expected smtp://USER:PASSWORD@HOST:PORT or smtps://...")
+            throw Invalid(
+                description:
+                    "expected smtp://USER:PASSWORD@HOST:PORT or smtps://..., optionally followed by /EHLO-NAME and ?ca=FILE"
+            )
         }
-        url = "\(scheme)://\(host):\(parts.port ?? (scheme == "smtps" ? 465 : 587))"
+        url =
+            "\(scheme)://\(host):\(parts.port ?? (scheme == "smtps" ? 465 : 587))"
+            + (parts.path == "/" ? "" : parts.path)
         (user, password) = (parts.user, parts.password)
         certificates = parts.queryItems?.first?.value
+    }
+
+    /// Accepts an empty name, for which libcurl sends the machine's host name.
+    private static func isEHLOName(_ name: Substring) -> Bool {
+        name.utf8.count <= Limits.hostBytes
+            && name.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "-._".contains($0)) }
     }
 
     public var hasPassword: Bool { password != nil }
@@ -70,6 +81,8 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         case .taken: return
         // 4xx: not now; 5xx: never (RFC 5321, section 4.2.1).
         case .refused(let code, let text): throw failure(text, isRetryable: code < 500)
+        // The mail can still be sent once the operator has corrected the settings.
+        case .sessionRefused(let text): throw failure("\(text); check the login and the EHLO name in --smtp")
         case .distrusted(let reason):
             throw failure(
                 "\(reason); "
