@@ -1,5 +1,6 @@
 #include <curl/curl.h>
 #include <stdint.h>
+#include <string.h>
 #include <zlib.h>
 
 #if LIBCURL_VERSION_NUM < 0x075700
@@ -86,6 +87,15 @@ static inline CURL *apus_curl_next_done(CURLM *multi, CURLcode *result) {
     return NULL;
 }
 
+/* Skips the padding that some servers send after a compressed stream, and returns whether input is left. */
+static inline int apus_has_more_input(z_stream *stream) {
+    while (stream->avail_in > 0 && memchr("\0\r\n ", *stream->next_in, 4)) {
+        stream->next_in++;
+        stream->avail_in--;
+    }
+    return stream->avail_in > 0;
+}
+
 /* Unpacks gzip or deflate into `room`, and returns how many bytes came out; -1: it is neither. Of what breaks off, or has no room,
  * the beginning is there. `is_cut` says whether there was more. */
 static inline long apus_unpack(const uint8_t *packed, size_t count, uint8_t *room, size_t size, int *is_cut) {
@@ -95,10 +105,16 @@ static inline long apus_unpack(const uint8_t *packed, size_t count, uint8_t *roo
         z_stream stream = {.next_in = (uint8_t *)packed, .avail_in = (uInt)count, .next_out = room, .avail_out = (uInt)size};
         if (inflateInit2(&stream, forms[form]) != Z_OK) return -1;
         int code = inflate(&stream, Z_SYNC_FLUSH);
+        /* Without a head anything may look like the beginning of some. */
+        int is_recognized = code == Z_STREAM_END || (form == 0 && code != Z_DATA_ERROR && code != Z_NEED_DICT);
+        /* A gzip body is a series of members (RFC 1952, section 2.2). */
+        while (form == 0 && code == Z_STREAM_END && apus_has_more_input(&stream)) {
+            inflateReset(&stream);
+            code = inflate(&stream, Z_SYNC_FLUSH);
+        }
         inflateEnd(&stream);
         *is_cut = code != Z_STREAM_END;
-        /* Without a head anything may look like the beginning of some. */
-        if (code == Z_STREAM_END || (form == 0 && code != Z_DATA_ERROR && code != Z_NEED_DICT)) return (long)stream.total_out;
+        if (is_recognized) return (long)(size - stream.avail_out);
     }
     return -1;
 }

@@ -14,6 +14,8 @@ final class Exchange {
     private let problem = UnsafeMutablePointer<CChar>.allocate(capacity: Int(CURL_ERROR_SIZE))
     private var sentBytes = 0
     private var refusal: NoAnswer?
+    /// Header lines of the current response, including continuation lines.
+    private var headerLines = 0
 
     init?(_ question: Question, rule: HTTPClient.Rule?, _ done: @escaping (Result<Answer, NoAnswer>) -> Void) {
         guard let easy = curl_easy_init() else {
@@ -134,20 +136,24 @@ final class Exchange {
         let line = String(decoding: bytes, as: UTF8.self)
         // A head of its own for each part of an exchange: `100 Continue` comes before the answer.
         if line.hasPrefix("HTTP/") {
-            answer.headers = HTTPFields()
+            (answer.headers, headerLines) = (HTTPFields(), 0)
             return true
         }
-        guard let colon = line.firstIndex(of: ":"), let name = HTTPField.Name(String(line[..<colon])) else {
+        func value(_ text: Substring) -> String { String(text.drop { $0 == " " || $0 == "\t" }).trimmedLine }
+        if line.hasPrefix(" ") || line.hasPrefix("\t"), let last = answer.headers.indices.last {
+            // A folded line continues the previous field (RFC 9112, section 5.2).
+            answer.headers[last].value += " " + value(line[...])
+        } else if let colon = line.firstIndex(of: ":"), let name = HTTPField.Name(String(line[..<colon])) {
+            answer.headers.append(HTTPField(name: name, value: value(line[colon...].dropFirst())))
+        } else {
             return true
         }
+        headerLines += 1
         // `HTTPFields` traps at some 65,000.
-        guard answer.headers.count < Limits.answerHeaders else {
+        guard headerLines <= Limits.answerHeaders else {
             refusal = .broken("the answer has more than \(Limits.answerHeaders) header lines")
             return false
         }
-        let value = line[line.index(after: colon)...].drop { $0 == " " || $0 == "\t" }
-        answer.headers.append(
-            HTTPField(name: name, value: String(value).trimmedLine))
         return true
     }
 
@@ -178,7 +184,7 @@ final class Exchange {
         }
         guard count >= 0 else { return }
         if count > question.answerBytes { body.removeLast() }
-        (answer.body, answer.isCut) = (body, isCut != 0 || count > question.answerBytes)
+        (answer.body, answer.isCut) = (body, answer.isCut || isCut != 0 || count > question.answerBytes)
         // They tell of what came over the network.
         answer.headers[.contentEncoding] = nil
         answer.headers[.contentLength] = nil

@@ -240,6 +240,41 @@ import Testing
         await server.stop()
     }
 
+    /// gzip of `one`, followed by: gzip of `two`; that and padding; a member that breaks off; bytes that are no member.
+    @Test(arguments: [
+        ("H4sIAAAAAAACAyspzwcAZorKEQMAAAA=", "onetwo", false),
+        ("H4sIAAAAAAACAyspzwcAZorKEQMAAAAAAA0K", "onetwo", false),
+        ("H4sIAAAAAAA=", "one", true), ("Z2FyYmFnZQ==", "one", true),
+    ])
+    func allMembersOfAGzipBodyAreUnpacked(rest: String, body: String, isTruncated: Bool) async throws {
+        let server = try await TestServer { _ in
+            var answer = TestServer.Answer(200, ["Content-Type": "text/plain", "Content-Encoding": "gzip"])
+            answer.body = ["H4sIAAAAAAACA8vPSwUA8YZsegMAAAA=", rest].flatMap { Data(base64Encoded: $0) ?? Data() }
+            return answer
+        }
+        let result = try await run(#"{"url":"\#(server.url)"}"#)
+        #expect(result["body"]?.text == body && result["truncated"] == (isTruncated ? .boolean(true) : nil))
+        await server.stop()
+    }
+
+    /// `TestServer` cannot send a folded header.
+    @Test(.enabled(if: Oracle.hasPython, "Python is missing")) func aFoldedHeaderIsJoined() async throws {
+        let script = #"""
+            import socket
+            listener = socket.create_server(('127.0.0.1', 0))
+            listener.settimeout(30)
+            print(listener.getsockname()[1], flush=True)
+            client, _ = listener.accept()
+            client.recv(65536)
+            client.sendall(b'HTTP/1.1 200 OK\r\nX-A: one\r\n  two: 2\r\n\tthree\r\nContent-Length: 0\r\n\r\n')
+            """#
+        let server = try Oracle.Conversation(script, work.path)
+        defer { server.end() }
+        let port = try #require(try await server.answer().count)
+        let result = try await run(#"{"url":"http://127.0.0.1:\#(port)"}"#)
+        #expect(result["headers"]?["x-a"]?.text == "one two: 2 three")
+    }
+
     @Test func longAnswersAreCutAndOthersKeptAsTheyAre() async throws {
         let server = try await TestServer { request in
             var answer = TestServer.Answer(200, ["Content-Type": "application/json"])
