@@ -8,7 +8,15 @@ import ApusPrimitives
 struct SpanDocument: JSONWritable {
     var service: String
     var node: String
+    /// Further resource attributes. They may override `service.instance.id`.
+    var resource: [String: String]  // Bound: `TraceSettings.resource`.
     var spans: [Span]
+
+    private var attributes: [Span.Attribute] {
+        let others = resource.merging(["service.instance.id": node]) { configured, _ in configured }
+        return [Span.Attribute("service.name", service)]
+            + others.sorted { $0.key < $1.key }.map { Span.Attribute($0.key, $0.value) }
+    }
 
     private enum Keys: String, CodingKey {
         case resourceSpans, resource, scopeSpans, scope, name, spans, attributes
@@ -29,14 +37,7 @@ struct SpanDocument: JSONWritable {
         func write(to json: inout JSONWriter) {
             json.object(Keys.self) { object in
                 object.put(.resource) { json in
-                    json.object(Keys.self) {
-                        $0.put(
-                            .attributes,
-                            [
-                                Span.Attribute("service.name", document.service),
-                                Span.Attribute("service.instance.id", document.node),
-                            ])
-                    }
+                    json.object(Keys.self) { $0.put(.attributes, document.attributes) }
                 }
                 object.put(.scopeSpans) { json in json.array([Scope(spans: document.spans)]) }
             }

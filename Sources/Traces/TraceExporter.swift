@@ -40,9 +40,15 @@ public final class TraceExporter: Sendable {
     private let node: NodeName
     private let logger: Logger
     private let ask: Ask
+    private let sleep: @Sendable (Duration) async throws -> Void
     private let mailbox = Mutex(Mailbox())
 
-    public init(_ settings: TraceSettings, node: NodeName, logger: Logger, ask: @escaping Ask) {
+    /// - Parameter sleep: waits between two attempts of a request.
+    public init(
+        _ settings: TraceSettings, node: NodeName, logger: Logger, ask: @escaping Ask,
+        sleep: @escaping @Sendable (Duration) async throws -> Void = { try await Task.sleep(for: $0) }
+    ) {
+        self.sleep = sleep
         self.settings = settings
         self.node = node
         self.logger = logger
@@ -137,7 +143,8 @@ public final class TraceExporter: Sendable {
         guard !spans.isEmpty else { return }
         var headers = settings.headers
         headers[.contentType] = "application/json"
-        let document = SpanDocument(service: settings.service, node: node.rawValue, spans: spans)
+        let document = SpanDocument(
+            service: settings.service, node: node.rawValue, resource: settings.resource, spans: spans)
         let question = Question(
             .post, settings.url, headers: headers, body: JSONWriter.bytes(of: document, reserving: 700 * spans.count),
             limit: Self.answerLimit, answerBytes: 4096)
@@ -145,14 +152,16 @@ public final class TraceExporter: Sendable {
         var hasComplained = false
         while true {
             let reason: String
-            var wished: Duration?
+            var delay = pause
             do throws(NoAnswer) {
                 let answer = try await ask(question)
                 switch answer.status {
                 case 200..<300: return sent(tasks.count, answer, hasComplained)
                 case 429, 502, 503, 504:
                     reason = "it answers \(answer.status)"
-                    wished = answer.headers[.retryAfter].flatMap { Int($0) }.map { .seconds(min(max(0, $0), 300)) }
+                    // The header can only lengthen the backoff, or `Retry-After: 0` would cause a busy loop.
+                    let requested = RetryAfter.parse(answer.headers, now: RetryAfter.now) ?? .zero
+                    delay = max(pause, min(requested, Self.longestRetryAfter))
                 default:
                     let text = String(decoding: answer.body.prefix(200), as: UTF8.self)
                     return lose(tasks.count, "it answers \(answer.status): \(text)")
@@ -168,7 +177,7 @@ public final class TraceExporter: Sendable {
                 hasComplained = true
             }
             tellOfLost()
-            do { try await Task.sleep(for: wished ?? pause) } catch { return lose(tasks.count, "this node ends") }
+            do { try await sleep(delay) } catch { return lose(tasks.count, "this node ends") }
             pause = min(pause * 2, Self.longestPause)
         }
     }
@@ -212,6 +221,7 @@ public final class TraceExporter: Sendable {
     private static let look = Duration.milliseconds(250)
     private static let answerLimit = Duration.seconds(10)
     private static let longestPause = Duration.seconds(30)
+    private static let longestRetryAfter = Duration.seconds(300)
     private static let knownRuns = 8192
     /// Between two lines of the log about lost traces.
     private static let silence = Duration.seconds(60)

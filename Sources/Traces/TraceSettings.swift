@@ -9,6 +9,8 @@ public struct TraceSettings: Hashable, Sendable {
     /// What it wants of each request: a key of its user, say.
     public var headers: HTTPFields
     public var service: String
+    /// `OTEL_RESOURCE_ATTRIBUTES`, without `service.name`.
+    public var resource: [String: String] = [:]  // Bound: one environment variable.
     public var sampler = TraceSampler()
 
     private static let endpoint = "OTEL_EXPORTER_OTLP_ENDPOINT"
@@ -34,17 +36,24 @@ public struct TraceSettings: Hashable, Sendable {
             return nil
         }
         self.url = url
-        service = said("OTEL_SERVICE_NAME") ?? "apus"
+        func pairs(in list: String, isName: (String) -> Bool) -> [(name: String, value: String)] {
+            (said(list)?.split(separator: ",") ?? []).compactMap { pair in
+                // A value may have blanks inside: `Authorization=Basic dXNl`.
+                let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
+                guard parts.count == 2, isName(parts[0]) else {
+                    warnings.append("\(list) must be NAME=VALUE, with commas between them: one is left out")
+                    return nil
+                }
+                return (parts[0], parts[1].removingPercentEncoding ?? parts[1])
+            }
+        }
+        for (name, value) in pairs(in: "OTEL_RESOURCE_ATTRIBUTES", isName: { !$0.isEmpty }) { resource[name] = value }
+        let resourceService = resource.removeValue(forKey: "service.name")
+        service = said("OTEL_SERVICE_NAME") ?? resourceService ?? "apus"
         headers = [:]
         let list = said(Self.tracesHeaderList) == nil ? Self.headerList : Self.tracesHeaderList
-        for pair in said(list)?.split(separator: ",") ?? [] {
-            // A value may have blanks inside: `Authorization=Basic dXNl`.
-            let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
-            guard parts.count == 2, let name = HTTPField.Name(parts[0]) else {
-                warnings.append("\(list) must be NAME=VALUE, with commas between them: one is left out")
-                continue
-            }
-            headers[name] = parts[1].removingPercentEncoding ?? parts[1]
+        for (name, value) in pairs(in: list, isName: { HTTPField.Name($0) != nil }) {
+            if let name = HTTPField.Name(name) { headers[name] = value }
         }
         sampler = TraceSampler(
             said("OTEL_TRACES_SAMPLER"), argument: said("OTEL_TRACES_SAMPLER_ARG"), warnings: &warnings)

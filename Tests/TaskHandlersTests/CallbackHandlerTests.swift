@@ -1,5 +1,6 @@
 import ApusPrimitives
 import ApusTaskExecution
+import ApusWebClient
 import HTTPTypes
 import Testing
 

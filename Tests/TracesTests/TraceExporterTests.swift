@@ -16,6 +16,9 @@ import Testing
     private final class Receiver: Sendable {
         let state: Mutex<(questions: [Question], answers: [Result<Answer, NoAnswer>])>
 
+        /// The exporter's pauses between attempts.
+        let delays = Mutex<[Duration]>([])
+
         init(_ answers: [Result<Answer, NoAnswer>] = []) { state = Mutex(([], answers)) }
 
         func ask(_ question: Question) throws(NoAnswer) -> Answer {
@@ -47,18 +50,23 @@ import Testing
         }
     }
 
-    private static func exporter(_ receiver: Receiver, _ log: Log = Log()) throws -> TraceExporter {
+    private static func exporter(_ receiver: Receiver, _ log: Log = Log(), environment: [String: String] = [:]) throws
+        -> TraceExporter
+    {
         var warnings: [String] = []
         let said = TraceSettings(
             [
                 "OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318", "OTEL_SERVICE_NAME": "shop",
                 "OTEL_EXPORTER_OTLP_HEADERS": "x-key=a%20b",
-            ], warnings: &warnings)
+            ].merging(environment) { $1 }, warnings: &warnings)
         #expect(warnings == [])
         let settings = try #require(said)
         let logger = Logger(label: "test") { _ in log }
         return TraceExporter(settings, node: TaskSpansTests.name("node-1"), logger: logger) {
-            question throws(NoAnswer) in try receiver.ask(question)
+            question throws(NoAnswer) in
+            try receiver.ask(question)
+        } sleep: { delay in
+            receiver.delays.withLock { $0.append(delay) }
         }
     }
 
@@ -116,6 +124,34 @@ import Testing
         let bodies = receiver.questions.map(\.body)
         #expect(bodies.count == answers.count + 1)
         #expect(Set(bodies).count == 1)
+    }
+
+    @Test func retryAfterOnlyLengthensTheBackoff() async throws {
+        let inAMinute = (RetryAfter.now + .seconds(60)).httpDate
+        let headers = ["0", "0", "10", "soon", "100000", inAMinute]
+        let receiver = Receiver(headers.map { .success(answered(503, retryAfter: $0)) })
+        try await Self.send([TaskSpansTests.task()], to: receiver)
+        let seconds = receiver.delays.withLock { $0.map(\.components.seconds) }
+        #expect(seconds.dropLast() == [1, 2, 10, 8, 300])
+        #expect((40...60).contains(try #require(seconds.last)))
+    }
+
+    @Test(arguments: [("shop", "shop"), ("", "billing")])
+    func resourceAttributesAreSent(serviceVariable: String, service: String) async throws {
+        let receiver = Receiver()
+        let exporter = try Self.exporter(
+            receiver,
+            environment: [
+                "OTEL_SERVICE_NAME": serviceVariable,
+                "OTEL_RESOURCE_ATTRIBUTES": "service.name=billing, team = a%2Cb",
+            ])
+        exporter.take(TaskSpansTests.task(), at: Self.now)
+        exporter.start()
+        await exporter.finish(within: .seconds(20))
+        let attributes = [("service.name", service), ("service.instance.id", "node-1"), ("team", "a,b")]
+            .map { #"{"key":"\#($0)","value":{"stringValue":"\#($1)"}}"# }.joined(separator: ",")
+        let body = String(decoding: receiver.questions.first?.body ?? [], as: UTF8.self)
+        #expect(body.contains("[\(attributes)]"))
     }
 
     @Test(arguments: [
@@ -228,7 +264,7 @@ import Testing
     @Test(arguments: [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "localhost:4318", false), ("OTEL_TRACES_SAMPLER_ARG", "2", true),
         ("OTEL_TRACES_SAMPLER_ARG", "some", true), ("OTEL_EXPORTER_OTLP_HEADERS", "x", true),
-        ("OTEL_TRACES_SAMPLER", "always", true),
+        ("OTEL_TRACES_SAMPLER", "always", true), ("OTEL_RESOURCE_ATTRIBUTES", "team", true),
     ])
     func whatIsWrongIsSaidAndLeftOut(name: String, value: String, isOn: Bool) throws {
         var warnings: [String] = []

@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusTaskExecution
 import ApusTaskLedger
+import ApusWebClient
 import HTTPTypes
 
 /// Delivers what is told of the end of a task (`TaskLedger/Callbacks`), as a message of Standard Webhooks.

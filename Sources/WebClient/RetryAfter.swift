@@ -1,10 +1,10 @@
-import ApusPrimitives
+package import ApusPrimitives
 import Glibc
-import HTTPTypes
+package import HTTPTypes
 
 /// The rest that a server asks for: `Retry-After`, in seconds or as a date (RFC 9110, section 10.2.3); at most a day.
-enum RetryAfter {
-    static func parse(_ headers: HTTPFields, now: Timestamp) -> Duration? {
+package enum RetryAfter {
+    package static func parse(_ headers: HTTPFields, now: Timestamp) -> Duration? {
         guard let text = headers[.retryAfter] else { return nil }
         let longest = Duration.milliseconds(Int64(Limits.retryAfterMilliseconds))
         // Whole seconds by the RFC, and some servers send parts of them.
@@ -16,7 +16,7 @@ enum RetryAfter {
     }
 
     /// The wall clock.
-    static var now: Timestamp {
+    package static var now: Timestamp {
         var time = timespec()
         clock_gettime(CLOCK_REALTIME, &time)
         return Timestamp(milliseconds: Int64(time.tv_sec) * 1000 + Int64(time.tv_nsec) / 1_000_000)
