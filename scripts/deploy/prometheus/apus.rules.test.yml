@@ -179,6 +179,24 @@ tests:
       # Long over.
       - {alertname: ApusDeadLetters, eval_time: 30m, exp_alerts: []}
 
+  - name: the first dead letter of a queue
+    interval: 1m
+    input_series:
+      - {series: 'apus_tasks_ended_total{instance="a",queue="nightly",status="failed"}', values: '_x30 1x60'}
+      - {series: 'apus_tasks_ended_total{instance="a",queue="unused",status="failed"}', values: '_x30 0x60'}
+      # Scrapes fail for a while, long after the last dead letter.
+      - {series: 'apus_tasks_ended_total{instance="b",queue="old",status="failed"}', values: '3x12 stale _x9 3x60'}
+    alert_rule_test:
+      - {alertname: ApusDeadLetters, eval_time: 29m, exp_alerts: []}
+      - alertname: ApusDeadLetters
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: ticket, queue: nightly}
+            exp_annotations:
+              summary: 'Tasks of the queue nightly have failed for good'
+              description: '`apus dlq` shows them, and runs them again.'
+      - {alertname: ApusDeadLetters, eval_time: 46m, exp_alerts: []}
+
   - name: keys
     interval: 1m
     input_series:

@@ -97,8 +97,14 @@ groups:
         annotations:
           summary: '{{ $value | humanizePercentage }} of the attempts of the queue {{ $labels.queue }} fail'
 
+      # A queue's series appears with its first task, so its first sample may already count failures, which increase() misses.
+      # Looking back an hour keeps a failed scrape from making an old series look new.
       - alert: ApusDeadLetters
-        expr: sum by (queue) (increase(apus_tasks_ended_total{status="failed"}[15m])) > 0
+        expr: |
+          sum by (queue) (
+            increase(apus_tasks_ended_total{status="failed"}[15m]) > 0
+              or (apus_tasks_ended_total{status="failed"} > 0
+                unless last_over_time(apus_tasks_ended_total{status="failed"}[1h] offset 15m)))
         labels: {severity: ticket}
         annotations:
           summary: 'Tasks of the queue {{ $labels.queue }} have failed for good'
