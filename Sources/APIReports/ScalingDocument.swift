@@ -39,7 +39,8 @@ public struct ScalingDocument: EncodedDocument {
         case queues, missing
     }
 
-    public init(_ report: ScalingReport) {
+    /// - Parameter name: lists only this queue. An unknown queue is listed as idle, because KEDA treats a missing value as an error.
+    public init(_ report: ScalingReport, only name: String? = nil) {
         slots = report.slots
         slotsWanted = report.slotsWanted
         nodes = report.nodes
@@ -48,6 +49,10 @@ public struct ScalingDocument: EncodedDocument {
             Queue(
                 name: queue.name, arrivalRate: queue.arrivalRate, runSeconds: queue.run?.secondsValue,
                 ready: queue.ready, running: queue.running, slotsWanted: queue.slotsWanted)
+        }
+        if let name {
+            let idle = Queue(name: name, arrivalRate: 0, runSeconds: nil, ready: 0, running: 0, slotsWanted: 0)
+            queues = [queues.first { $0.name == name } ?? idle]
         }
         missing = report.missing.map(\.rawValue)
     }

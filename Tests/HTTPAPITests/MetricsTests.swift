@@ -155,6 +155,18 @@ import Testing
         #expect(document.queues.map(\.name) == ["mail"] && document.queues[0].ready == 3)
     }
 
+    @Test func aNamedQueueIsListedEvenIfItWasNeverUsed() async throws {
+        let routes = Routes()
+        routes.service.update { $0.workers = Samples.workers.filter(\.isReachable) }
+        for (name, ready) in [("mail", 3), ("unused", 0)] {
+            let document = try await routes(.get, "/api/scaling?queue=\(name)").decoded(as: ScalingDocument.self)
+            #expect(document.queues.map(\.name) == [name] && document.queues.map(\.ready) == [ready])
+            #expect(document.queues.map { $0.slotsWanted > 0 } == [ready > 0])
+        }
+        #expect(try await routes(.get, "/api/scaling?queue=Mail").status == 422)
+        #expect(try await routes(.get, "/api/scaling?other=1").status == 200)
+    }
+
     /// Else whoever asks takes workers away from nodes that are too busy to answer.
     @Test func thereIsNoAnswerWhileANodeIsSilent() async throws {
         let answer = try await Routes()(.get, "/api/scaling")

@@ -19,9 +19,15 @@ extension Route {
             method: .get, path: "/api/scaling", scope: .watch,
             operation: Operation(
                 id: "getScaling", summary: "How many slots and nodes the cluster's tasks want.",
+                parameters: [
+                    .query(
+                        "queue", ["type": "string"],
+                        "Lists only this queue, with zeros if it has never been used. The totals still cover all queues."
+                    )
+                ],
                 answers: [.init(status: 200, description: "By the last minute.", schema: "Scaling")],
-                problems: [.unavailable]),
-            handler: { api, _ in try await api.scaling() }),
+                problems: [.invalidInput, .unavailable]),
+            handler: { try await $0.scaling($1) }),
     ]
 }
 
@@ -33,7 +39,12 @@ extension API {
     }
 
     /// `GET /api/scaling`
-    func scaling() async throws(Problem) -> Response {
+    func scaling(_ request: APIRequest) async throws(Problem) -> Response {
+        // Clients of earlier releases may send any other parameter.
+        let queue = try request.query(["queue"], andAnyAfter: "")["queue"]
+        if let queue, !NodeName.isValid(queue) {
+            throw .invalid("?queue", "must be a queue name, 1 to 63 of a-z 0-9 . _ -, got \(quoted(queue))")
+        }
         let report = await service.scaling(at: clock())
         // Whoever scales by it would take nodes away from those that are too busy to answer.
         guard report.missing.isEmpty else {
@@ -41,7 +52,7 @@ extension API {
             throw .unavailable(
                 "\(names) did not answer, so nobody knows how much work there is: keep what you have, and ask again")
         }
-        return json(ScalingDocument(report))
+        return json(ScalingDocument(report, only: queue))
     }
 }
 

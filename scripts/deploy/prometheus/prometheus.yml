@@ -12,14 +12,3 @@ scrape_configs:
   - job_name: apus
     static_configs:
       - targets: ["127.0.0.1:8000", "127.0.0.1:8001", "127.0.0.1:8002"]
-
-  # In Kubernetes instead, with the pods of ../kubernetes.yaml:
-  # - job_name: apus
-  #   kubernetes_sd_configs:
-  #     - role: pod
-  #   relabel_configs:
-  #     - source_labels: [__meta_kubernetes_pod_label_app, __meta_kubernetes_pod_container_port_name]
-  #       regex: apus;http
-  #       action: keep
-  #     - source_labels: [__meta_kubernetes_pod_name]
-  #       target_label: instance

@@ -1,0 +1,113 @@
+"""The files for Kubernetes, KEDA and Prometheus, used together against a real node. Prometheus is real; the tests stand in for the other two."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import urllib.parse
+import urllib.request
+
+import pytest
+from machines import BINARY, PROJECT, run, until
+
+yaml = pytest.importorskip("yaml")
+DEPLOY = PROJECT / "scripts/deploy"
+
+
+def resources(file, kind):
+    return [resource for resource in yaml.safe_load_all((DEPLOY / file).read_text()) if resource["kind"] == kind]
+
+
+(SET,) = resources("kubernetes.yaml", "StatefulSet")
+(CONTAINER,) = SET["spec"]["template"]["spec"]["containers"]
+# `exec` runs its command here, and `create secret generic NAME --from-literal KEY=VALUE` writes secrets/NAME/KEY.
+KUBECTL = """
+kubectl() {
+    case $1 in
+    exec) shift 3 && "$@" ;;
+    create) mkdir -p "secrets/$4" && printf %s "${6#*=}" > "secrets/$4/${6%%=*}" ;;
+    esac
+}
+"""
+
+
+@pytest.fixture
+def node(network):
+    """A node with a cluster key as in the StatefulSet, after the commands at the top of keda.yaml have run."""
+    folder = network.folder
+    (mounted,) = (argument.partition("=")[2] for argument in CONTAINER["args"] if argument.startswith("--cluster-key="))
+    (folder / "cluster-key").write_text(run(BINARY, "key", "new"))
+    (folder / "cluster-key").chmod(0o600)
+    made = network.machine().node("--cluster-key", folder / "cluster-key", "--http", "0.0.0.0:8000")
+    until(lambda: made.ask("GET", "/readyz")[0] == 200, made.log.read_text)
+    assert made.ask("GET", "/api/scaling")[0] == made.ask("GET", "/metrics")[0] == 401
+    (folder / "bin").mkdir()
+    (folder / "bin/apus").symlink_to(BINARY)
+    commands = "\n".join(re.findall(r"(?m)^# (kubectl .*)", (DEPLOY / "keda.yaml").read_text())).replace(mounted, "cluster-key")
+    environment = {"PATH": f"{folder}/bin:{os.environ['PATH']}", "HOME": str(folder)}
+    assert network.start(["sh", "-ec", KUBECTL + commands], made.machine.space, cwd=folder, env=environment).wait(30) == 0
+    return made
+
+
+def poll(node, trigger):
+    """What KEDA's scaler `metrics-api` does."""
+    metadata = trigger["metadata"]
+    assert trigger["type"] == "metrics-api" and metadata["authMode"] == "bearer"
+    (authentication,) = (
+        resource for resource in resources("keda.yaml", "TriggerAuthentication")
+        if resource["metadata"]["name"] == trigger["authenticationRef"]["name"])
+    (secret,) = (reference for reference in authentication["spec"]["secretTargetRef"] if reference["parameter"] == "token")
+    url = urllib.parse.urlsplit(metadata["url"])
+    (service,) = (service for service in resources("kubernetes.yaml", "Service") if url.hostname.startswith(service["metadata"]["name"] + "."))
+    assert url.port in [port["port"] for port in service["spec"]["ports"]]
+    node.environment["APUS_TOKEN"] = (node.network.folder / "secrets" / secret["name"] / secret["key"]).read_text()
+    status, value = node.ask("GET", f"{url.path}?{url.query}".rstrip("?"))
+    assert status == 200, value
+    for step in metadata["valueLocation"].split("."):
+        if query := re.fullmatch(r'#\((\w+)=="(.*)"\)', step):
+            (value,) = (element for element in value if element[query[1]] == query[2])
+        else:
+            value = value[step]
+    return value
+
+
+def test_keda_reads_zero_for_an_unused_queue_and_more_after_its_first_task(node):
+    triggers = [trigger for scaled in resources("keda.yaml", "ScaledObject") for trigger in scaled["spec"]["triggers"]]
+    assert [poll(node, trigger) for trigger in triggers] == [0, 0]
+    submit = node.network.start(
+        [BINARY, "submit", "sleep", '{"seconds": 60}', "--queue", "thumbnails", "--node", "http://127.0.0.1:8000"], node.machine.space,
+        env={"PATH": os.environ["PATH"], "APUS_CLUSTER_KEY": (node.network.folder / "cluster-key").read_text()})
+    assert submit.wait(30) == 0
+    until(lambda: all(poll(node, trigger) >= 1 for trigger in triggers), "both triggers ask for a slot")
+
+
+@pytest.mark.skipif(not shutil.which("prometheus"), reason="prometheus is not installed")
+def test_prometheus_scrapes_a_pod_with_its_token(node):
+    network, file = node.network, DEPLOY / "prometheus/prometheus-kubernetes.yml"
+    (job,) = yaml.safe_load(file.read_text())["scrape_configs"]
+    secret = pathlib.Path(job["authorization"]["credentials_file"]).relative_to("/etc/prometheus")
+    job["authorization"]["credentials_file"] = str(network.folder / secret)
+    # Discovery reports one target for each port of a pod.
+    assert job.pop("kubernetes_sd_configs") == [{"role": "pod"}]
+    pod = {f"__meta_kubernetes_pod_label_{name}": value for name, value in SET["spec"]["template"]["metadata"]["labels"].items()}
+    job["static_configs"] = [
+        {"targets": [f"{node.machine.address}:{port['containerPort']}"],
+         "labels": {**pod, "__meta_kubernetes_pod_name": "apus-0", "__meta_kubernetes_pod_container_port_name": port["name"]}}
+        for port in CONTAINER["ports"]]
+    (network.folder / "prometheus.yml").write_text(yaml.safe_dump({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
+    network.start(
+        ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"], network.hub,
+        cwd=network.folder, stderr=subprocess.DEVNULL)
+
+    def scraped():
+        try:
+            with network.inside(), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+                    "http://127.0.0.1:9090/api/v1/query?query=up", timeout=5) as response:
+                return json.load(response)["data"]["result"]
+        except OSError:
+            return None
+
+    (up,) = until(scraped, "Prometheus has scraped")
+    assert (up["metric"]["job"], up["metric"]["instance"], up["value"][1]) == ("apus", "apus-0", "1")
