@@ -45,15 +45,18 @@ struct Aggregate: Sendable {
         try column.checkOrder(place)
         switch column.kind {
         case .integer, .number, .empty: return
-        case .text where column.scale?.isSummable == true: return
+        case .text where column.scale?.isSummable == true, .mixed where column.scale != nil: return
         case .text, .boolean: if [.min, .max].contains(operation) { return }
         case .mixed: break
         }
         let kind = column.scale.map { "\($0.reading.family)" } ?? "\(column.kind) values"
         let shown = column.odd.map { ", such as \($0.shown)" } ?? ""
-        let cure =
-            column.scale?.unit == WrittenTime.short
-            ? ": say in payload.input \"types\": {\"\(column.name)\": \"time\"} if these are hours and minutes" : ""
+        var cure = ""
+        if column.scale?.unit == WrittenTime.short {
+            cure = ": say in payload.input \"types\": {\"\(column.name)\": \"time\"} if these are hours and minutes"
+        } else if column.kind == .mixed, let odd = column.odd, case .text = odd.cell {
+            cure = ": set \"missing\": [\(odd.cell.shown)] in payload.input if that stands for no value"
+        }
         throw .invalidPayload(
             "\(place): \(operation.rawValue) takes numbers, but the column \"\(column.name)\" holds \(kind)\(shown)\(cure)"
         )

@@ -54,6 +54,17 @@ enum Cell: Sendable {
         }
     }
 
+    /// The value as it is written in the input, without JSON's quotes. Empty for null.
+    var spelling: String {
+        switch self {
+        case .null: ""
+        case .text(let text), .numeral(let text): text
+        case .boolean(let value): String(value)
+        case .integer(let value): String(value)
+        case .number(let value): String(value)
+        }
+    }
+
     /// For messages, cut to what a reader needs.
     var shown: String {
         let text = String(decoding: json.bytes, as: UTF8.self)

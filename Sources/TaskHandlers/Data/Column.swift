@@ -86,6 +86,7 @@ extension Column {
 protocol RowSource {
     var columns: [Column] { get }
     var rowCount: Int { get }
+    var totalRows: TotalRows { get }
 
     /// - Parameters:
     ///   - wanted: numbers of columns. A row has the cells of those, in that order.
@@ -98,6 +99,7 @@ struct Table: RowSource {
     var columns: [Column]
     var cells: [[Cell]]
     var rowCount: Int
+    var totalRows = TotalRows()
 
     func forEachRow(_ wanted: [Int], _ flag: CancellationFlag, _ body: ([Cell]) throws -> Bool) throws {
         var row = wanted.map { _ in Cell.null }
@@ -116,51 +118,5 @@ struct Table: RowSource {
     /// The rows of these numbers, in that order.
     func taking(_ rows: [Int]) -> Table {
         Table(columns: columns, cells: cells.map { cells in rows.map { cells[$0] } }, rowCount: rows.count)
-    }
-}
-
-extension Table {
-    /// Columns stand in the order in which rows first name them; what a row does not name is null.
-    init(_ rows: [JSONValue], _ flag: CancellationFlag) throws {
-        var indices: [String: Int] = [:]
-        var names: [String] = []
-        var columns: [[Cell]] = []
-        for (number, row) in rows.enumerated() {
-            guard case .object(let members) = row else {
-                throw HandlerError.invalidPayload("row \(number + 1) is \(row.kind), expected an object")
-            }
-            for member in members {
-                guard let cell = Cell(member.value) else {
-                    throw HandlerError.invalidPayload(
-                        "row \(number + 1), column \"\(member.name)\" is \(member.value.kind), expected a single value")
-                }
-                let index = indices[member.name] ?? columns.count
-                if index == columns.count {
-                    guard columns.count < HandlerLimits.dataColumns else {
-                        throw HandlerError.invalidPayload(
-                            "the rows have more than \(HandlerLimits.dataColumns) columns")
-                    }
-                    indices[member.name] = index
-                    names.append(member.name)
-                    columns.append(Array(repeating: .null, count: number))
-                }
-                guard columns[index].count == number else {
-                    throw HandlerError.invalidPayload("row \(number + 1) has the column \"\(member.name)\" twice")
-                }
-                columns[index].append(cell)
-            }
-            for index in columns.indices where columns[index].count <= number { columns[index].append(.null) }
-            guard number < HandlerLimits.dataRows, (number + 1) * columns.count <= HandlerLimits.dataCells else {
-                throw HandlerError(
-                    type: "too_large",
-                    message:
-                        "the input has more than \(HandlerLimits.dataRows) rows or \(HandlerLimits.dataCells) cells: "
-                        + "split it, or use CSV, which is read as a stream",
-                    isRetryable: false)
-            }
-            if number % 1024 == 0 { try flag.check() }
-        }
-        self.init(
-            columns: zip(names, columns).map { Column(name: $0, of: $1) }, cells: columns, rowCount: rows.count)
     }
 }

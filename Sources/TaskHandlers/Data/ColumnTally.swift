@@ -1,4 +1,4 @@
-/// What is learned of a column of CSV before its cells are taken: what all of its texts can be read as.
+/// What is learned of a column before its cells are taken: what all of its texts can be read as.
 struct ColumnTally {
     /// What is said of a whole file; nil: each column shows it.
     struct Conventions: Sendable {

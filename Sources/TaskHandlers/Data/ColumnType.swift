@@ -1,4 +1,4 @@
-/// What a column of CSV is said to be.
+/// What a column is said to be.
 enum ColumnType: String, CaseIterable, Sendable {
     case text
     case number

@@ -11,11 +11,11 @@ import ApusTaskExecution
 ///
 /// - `input`: `format` `csv` or `json`, with the content in `text`, `file` (a path under the work folder) or `file_id`
 ///   (a file of the cluster); or JSON objects in `rows`. CSV takes `delimiter`, `header` (false: the first record is data) and `columns` (names that
-///   replace the header's). See `CSVParser` and `Table` for what a field becomes.
+///   replace the header's). See `CSVTable` and `JSONTable` for what a field becomes.
 /// - `filter`: all of them must hold; see `Filter`. `aggregate`: see `Aggregate`. The order of steps: see
 ///   `DataPipeline`.
 ///
-/// The result is `{"columns": [names], "rows": [objects], "input_rows": n}`.
+/// The result is `{"columns": [names], "rows": [objects], "input_rows": n}`, and `"warnings"` if there are any (`DataWarnings`).
 struct DataHandler: TaskHandler {
     let taskType = "data"
 

@@ -12,29 +12,32 @@ struct DataPipeline {
     /// The content of `DataQuery.storedFile`.
     var stored: [UInt8] = []
 
-    /// `{"columns": [...], "rows": [{...}], "input_rows": n}`
+    /// `{"columns": [...], "rows": [{...}], "input_rows": n}`, and `"warnings"` if there are any.
     func run() throws -> [UInt8] {
         try flag.check()
         let source = try open()
-        let table = query.aggregates.isEmpty ? try rows(of: source) : try groups(of: source)
+        var warnings = DataWarnings(query.typing)
+        let table = query.aggregates.isEmpty ? try rows(of: source, &warnings) : try groups(of: source, &warnings)
         try flag.check()
         var order = try sort(table)
         if let limit = query.limit { order = Array(order.prefix(limit)) }
-        return try result(table, order, inputRows: source.rowCount)
+        return try result(table, order, inputRows: source.rowCount, warnings: warnings.messages)
     }
 
     private func open() throws -> any RowSource {
+        let rows: [JSONValue]
         switch query.source {
         case .csv(let format, let content):
-            return try CSVTable(try self.content(content), format, wanted: query.wanted, at: "the CSV", flag)
-        case .json(let content, let encoding):
+            return try CSVTable(
+                try self.content(content), format, typing: query.typing, footerRows: query.footerRows,
+                wanted: query.wanted, at: "the CSV", flag)
+        case .json(let content, let encoding, let recordPath):
             var input = try TextInput(try self.content(content), encoding, at: "the JSON input")
-            var values = try JSONParser.documents(try input.rest(upTo: HandlerLimits.inputFileBytes))
-            // Else they are rows already: JSON lines.
-            if values.count == 1, case .array(let rows) = values[0] { values = rows }
-            return try Table(values, flag)
-        case .rows(let rows): return try Table(rows, flag)
+            let documents = try JSONParser.documents(try input.rest(upTo: HandlerLimits.inputFileBytes))
+            rows = try JSONTable.rows(in: documents, recordPath: recordPath)
+        case .rows(let given): rows = given
         }
+        return try JSONTable.table(of: rows.dropLast(query.footerRows), query.typing, wanted: query.wanted, flag)
     }
 
     private func content(_ content: DataQuery.Content) throws -> TextInput.Content {
@@ -69,7 +72,31 @@ struct DataPipeline {
         return filters
     }
 
-    private func groups(of source: any RowSource) throws -> Table {
+    /// Calls `body` for each row that passes the filters, with its number from 1, until `body` returns false.
+    private func forEachMatch(
+        in source: any RowSource, _ layout: Layout, _ filters: [(filter: Filter, place: Int)],
+        _ warnings: inout DataWarnings, _ body: ([Cell], Int, inout DataWarnings) throws -> Bool
+    ) throws {
+        let labeled = source.totalRows.labeled
+        // For each equality filter, the first cell that was equal to each of its values.
+        var firstEqual = filters.map { $0.filter.values.map { _ in Cell.null } }
+        var number = 0
+        try source.forEachRow(layout.wanted, flag) { row in
+            number += 1
+            for (index, (filter, place)) in filters.enumerated() where !filter.isOrdered && row[place].double != nil {
+                guard let value = filter.values.firstIndex(of: row[place]) else { continue }
+                if firstEqual[index][value].isNull { firstEqual[index][value] = row[place] }
+                warnings.noteEqual(firstEqual[index][value], row[place], in: layout.columns[layout.wanted[place]])
+            }
+            guard filters.allSatisfy({ $0.filter.isFulfilled(by: row[$0.place]) }) else { return true }
+            if let total = labeled.first(where: { $0.row == number }) {
+                warnings.noteTotal(row: number, of: source.rowCount, because: "it is labeled \(total.cell.shown)")
+            }
+            return try body(row, number, &warnings)
+        }
+    }
+
+    private func groups(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
         var layout = Layout(source.columns)
         let filters = try filters(&layout)
         var keys: [(Column, Int)] = []
@@ -83,14 +110,22 @@ struct DataPipeline {
             sources.append(source)
         }
         var groups = Groups(query, keys: keys, sources: sources)
-        try source.forEachRow(layout.wanted, flag) { row in
-            if filters.allSatisfy({ $0.filter.isFulfilled(by: row[$0.place]) }) { try groups.add(row) }
+        var lastRow = 0
+        try forEachMatch(in: source, layout, filters, &warnings) { row, number, warnings in
+            try groups.add(row, &warnings)
+            lastRow = number
             return true
+        }
+        // 1, 2, 3 is too common to be suspicious by itself.
+        let terms = source.totalRows.endsWithoutLabel ? 2 : 3
+        if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(ofAtLeast: terms) {
+            warnings.noteTotal(
+                row: lastRow, of: lastRow, because: "its \"\(column.name)\" is the sum of the rows above")
         }
         return try groups.table()
     }
 
-    private func rows(of source: any RowSource) throws -> Table {
+    private func rows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
         var layout = Layout(source.columns)
         var kept: [(column: Column, place: Int)] = []
         let names = query.select.isEmpty ? source.columns.map(\.name) : query.select
@@ -104,8 +139,7 @@ struct DataPipeline {
         // Only the first ones of an order are wanted: the others go now and then.
         let bound = query.limit.map { query.sort.isEmpty ? $0 : 2 * $0 + HandlerLimits.dataRows / 10 } ?? .max
         if bound == 0 { return table }
-        try source.forEachRow(layout.wanted, flag) { row in
-            guard filters.allSatisfy({ $0.filter.isFulfilled(by: row[$0.place]) }) else { return true }
+        try forEachMatch(in: source, layout, filters, &warnings) { row, _, _ in
             table.append(kept.lazy.map { row[$0.place] })
             if table.rowCount >= bound {
                 if query.sort.isEmpty { return false }
@@ -134,7 +168,7 @@ struct DataPipeline {
             let index = try Column.index(of: key.column, in: table.columns, place)
             try table.columns[index].checkOrder(place)
             let column = table.columns[index]
-            let isRead = column.scale?.isInOrder == false
+            let isRead = column.scale != nil
             keys.append((isRead ? table.cells[index].map(column.value) : table.cells[index], key.isDescending))
         }
         // Swift's sort is stable in practice but does not promise it: the row's number decides last.
@@ -150,7 +184,7 @@ struct DataPipeline {
         }
     }
 
-    private func result(_ table: Table, _ rows: [Int], inputRows: Int) throws -> [UInt8] {
+    private func result(_ table: Table, _ rows: [Int], inputRows: Int, warnings: [String]) throws -> [UInt8] {
         var columns = Array(zip(table.columns, table.cells))
         if !query.select.isEmpty {
             columns = []
@@ -163,14 +197,13 @@ struct DataPipeline {
         let least = rows.count * columns.reduce(2) { $0 + $1.0.name.utf8.count + 5 }
         var bytes: [UInt8] = []
         if least <= Limits.resultBytes {
-            bytes =
-                JSONValue.object([
-                    .init("columns", .array(columns.map { .string($0.0.name) })),
-                    .init(
-                        "rows",
-                        .array(rows.map { row in .object(columns.map { .init($0.0.name, $0.1[row].json) }) })),
-                    .init("input_rows", .integer(Int64(inputRows))),
-                ]).bytes
+            var members: [JSONValue.Member] = [
+                .init("columns", .array(columns.map { .string($0.0.name) })),
+                .init("rows", .array(rows.map { row in .object(columns.map { .init($0.0.name, $0.1[row].json) }) })),
+                .init("input_rows", .integer(Int64(inputRows))),
+            ]
+            if !warnings.isEmpty { members.append(.init("warnings", .array(warnings.map { .string($0) }))) }
+            bytes = JSONValue.object(members).bytes
         }
         guard least <= Limits.resultBytes, bytes.count <= Limits.resultBytes else {
             throw HandlerError(

@@ -5,7 +5,7 @@ import ApusTaskExecution
 struct DataQuery: Sendable {
     enum Source: Sendable {
         case csv(CSVTable.Format, Content)
-        case json(Content, TextInput.Encoding?)
+        case json(Content, TextInput.Encoding?, recordPath: String?)
         /// JSON rows inside the payload.
         case rows([JSONValue])
     }
@@ -24,6 +24,9 @@ struct DataQuery: Sendable {
     }
 
     var source: Source
+    var typing: ColumnTyping
+    /// How many rows at the end of the input are not data.
+    var footerRows: Int
     var filters: [Filter]
     var groupBy: [String]
     var aggregates: [Aggregate]
@@ -34,7 +37,7 @@ struct DataQuery: Sendable {
     /// The file of the cluster that it reads, if it reads one.
     var storedFile: TaskID? {
         switch source {
-        case .csv(_, .stored(let id)), .json(.stored(let id), _): id
+        case .csv(_, .stored(let id)), .json(.stored(let id), _, _): id
         case .csv, .json, .rows: nil
         }
     }
@@ -51,7 +54,12 @@ struct DataQuery: Sendable {
             payload, at: "payload",
             known: ["input", "filter", "group_by", "aggregate", "sort", "limit", "select"])
         let clauses = HandlerLimits.dataClauses
-        source = try Self.source(try fields.required("input", fields.value("input")))
+        let input = try Fields(
+            try fields.required("input", fields.value("input")), at: "payload.input",
+            known: Self.commonOptions + Self.csvOptions + ["encoding", "record_path"])
+        source = try Self.source(input)
+        typing = try Self.typing(input)
+        footerRows = try input.integer("skip_footer", in: 0...HandlerLimits.skippedLines) ?? 0
         filters = []
         for (index, value) in try fields.array("filter", upTo: clauses).enumerated() {
             filters.append(try Filter(value, at: "payload.filter[\(index)]"))
@@ -83,10 +91,7 @@ struct DataQuery: Sendable {
         case json
     }
 
-    private static func source(_ value: JSONValue) throws(HandlerError) -> Source {
-        let fields = try Fields(
-            value, at: "payload.input",
-            known: ["format", "text", "file", "file_id", "rows", "encoding"] + csvOptions)
+    private static func source(_ fields: Fields) throws(HandlerError) -> Source {
         let format = try fields.choice("format", InputFormat.self)
         let given = ["text", "file", "file_id", "rows"].filter { fields.value($0) != nil }
         guard given.count == 1 else {
@@ -97,7 +102,9 @@ struct DataQuery: Sendable {
             guard format != .csv, case .array(let elements) = rows else {
                 throw fields.failure("rows", "must be an array of objects, and format \"json\"")
             }
-            try refuse(csvOptions + ["encoding"], fields)
+            try refuse(csvOptions, fields, onlyFor: "format \"csv\"")
+            try refuse(["encoding"], fields, onlyFor: "files")
+            try refuse(["record_path"], fields, onlyFor: "text, file and file_id")
             return .rows(elements)
         }
         let content: Content =
@@ -111,21 +118,23 @@ struct DataQuery: Sendable {
         let encoding = try fields.choice("encoding", TextInput.Encoding.self)
         if case .text = content, encoding != nil { throw fields.failure("encoding", "is for files only") }
         switch try fields.required("format", format) {
-        case .csv: return .csv(try csvFormat(fields, encoding), content)
+        case .csv:
+            try refuse(["record_path"], fields, onlyFor: "format \"json\"")
+            return .csv(try csvFormat(fields, encoding), content)
         case .json:
-            try refuse(csvOptions, fields)
-            return .json(content, encoding)
+            try refuse(csvOptions, fields, onlyFor: "format \"csv\"")
+            return .json(content, encoding, recordPath: try fields.string("record_path"))
         }
     }
 
-    private static let csvOptions = [
-        "delimiter", "header", "columns", "types", "decimal", "dates", "first_year", "missing", "skip_lines", "fill",
+    private static let commonOptions = [
+        "format", "text", "file", "file_id", "rows", "types", "decimal", "dates", "first_year", "missing",
+        "skip_footer",
     ]
+    private static let csvOptions = ["delimiter", "header", "columns", "skip_lines", "fill"]
 
-    private static func refuse(_ options: [String], _ fields: Fields) throws(HandlerError) {
-        for name in options where fields.value(name) != nil {
-            throw fields.failure(name, name == "encoding" ? "is for files only" : "is for format \"csv\" only")
-        }
+    private static func refuse(_ options: [String], _ fields: Fields, onlyFor use: String) throws(HandlerError) {
+        for name in options where fields.value(name) != nil { throw fields.failure(name, "is for \(use) only") }
     }
 
     private static func csvFormat(
@@ -142,23 +151,28 @@ struct DataQuery: Sendable {
         format.skippedLines = try fields.integer("skip_lines", in: 0...HandlerLimits.skippedLines) ?? 0
         format.hasHeader = try fields.boolean("header") ?? true
         format.names = try fields.strings("columns", upTo: HandlerLimits.dataColumns)
+        format.fills = try fields.boolean("fill") ?? false
+        return format
+    }
+
+    private static func typing(_ fields: Fields) throws(HandlerError) -> ColumnTyping {
+        var typing = ColumnTyping()
         if let sign = try fields.string("decimal") {
             guard let reading = Reading(rawValue: sign), reading.family == .numbers else {
                 throw fields.failure("decimal", "is \"\(sign.prefix(20))\", expected \".\" or \",\"")
             }
-            format.conventions.decimal = reading
+            typing.conventions.decimal = reading
         }
-        format.conventions.dates = try fields.choice("dates", DateOrder.self)?.reading
-        format.fills = try fields.boolean("fill") ?? false
-        format.conventions.firstYear = try fields.integer("first_year", in: 1...9000)
-        format.missing = Set(try fields.strings("missing", upTo: HandlerLimits.dataClauses))
+        typing.conventions.dates = try fields.choice("dates", DateOrder.self)?.reading
+        typing.conventions.firstYear = try fields.integer("first_year", in: 1...9000)
+        typing.missing = Set(try fields.strings("missing", upTo: HandlerLimits.dataClauses))
         if let value = fields.value("types") {
             guard case .object(let members) = value else {
                 throw fields.failure("types", "is \(value.kind), expected an object such as {\"code\": \"text\"}")
             }
             let types = try Fields(value, at: "payload.input.types", known: members.map(\.name))
-            for member in members { format.types[member.name] = try types.choice(member.name, ColumnType.self) }
+            for member in members { typing.types[member.name] = try types.choice(member.name, ColumnType.self) }
         }
-        return format
+        return typing
     }
 }

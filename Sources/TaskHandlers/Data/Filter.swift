@@ -68,7 +68,7 @@ struct Filter: Sendable {
         }
     }
 
-    private var isOrdered: Bool { [.less, .lessOrEqual, .greater, .greaterOrEqual].contains(operation) }
+    var isOrdered: Bool { [.less, .lessOrEqual, .greater, .greaterOrEqual].contains(operation) }
 
     /// For a column whose values can be compared with those of the filter.
     func on(_ column: Column) throws(HandlerError) -> Filter {

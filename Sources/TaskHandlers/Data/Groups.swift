@@ -14,11 +14,14 @@ struct Groups {
     private var figures: [Figure] = []
     /// Values that are kept for medians.
     private var kept = 0
+    /// One for each aggregate, over all groups.
+    private var sums: [RunningSum]
 
     init(_ query: DataQuery, keys: [(column: Column, place: Int)], sources: [(column: Column, place: Int)?]) {
         self.query = query
         self.keys = keys
         self.sources = sources
+        sums = sources.map { _ in RunningSum() }
         // Without group_by everything is one group, also when there are no rows.
         if keys.isEmpty { begin() }
     }
@@ -31,7 +34,12 @@ struct Groups {
         }
     }
 
-    mutating func add(_ row: [Cell]) throws(HandlerError) {
+    /// An aggregated column whose last value is the sum of at least `terms` earlier values.
+    func columnEndingWithTotal(ofAtLeast terms: Int) -> Column? {
+        zip(sums, sources).first { $0.0.endsWithTotal && $0.0.termCount >= terms }?.1?.column
+    }
+
+    mutating func add(_ row: [Cell], _ warnings: inout DataWarnings) throws(HandlerError) {
         key.removeAll(keepingCapacity: true)
         for (_, place) in keys { key.append(row[place]) }
         var number = numbers[key] ?? firstKeys.count
@@ -40,6 +48,10 @@ struct Groups {
                 throw Self.tooLarge("payload.group_by makes more than \(number) groups")
             }
             begin()
+        } else {
+            for index in key.indices {
+                warnings.noteEqual(firstKeys[number][index], key[index], in: keys[index].column)
+            }
         }
         number *= sources.count
         for (offset, source) in sources.enumerated() {
@@ -48,8 +60,10 @@ struct Groups {
                 continue
             }
             let cell = row[source.place]
-            if cell.isNull { continue }
-            figures[number + offset].add(source.column.value(of: cell), written: cell)
+            let value = query.aggregates[offset].operation == .count ? cell : source.column.value(of: cell)
+            sums[offset].add(value.double ?? 0)
+            if value.isNull { continue }
+            figures[number + offset].add(value, written: cell)
             if case .median = query.aggregates[offset].operation {
                 kept += 1
                 guard kept <= HandlerLimits.dataCells else {

@@ -17,10 +17,15 @@ struct Scale: Sendable {
         }
     }
 
-    /// A number in place of a text.
+    /// A number in place of a text. A blank text, which only JSON input has, is null.
     func value(of cell: Cell) -> Cell {
-        guard !isInOrder, case .text(let text) = cell else { return cell }
-        return reading.value(of: text, firstYear: firstYear) ?? cell
+        guard case .text(let text) = cell else { return cell }
+        if text.utf8.allSatisfy(CSVReader.isBlank) { return .null }
+        if isInOrder {
+            return text.utf8.first.map(CSVReader.isBlank) == true ? .text(ColumnTyping.trimmed(text)) : cell
+        }
+        // A numeral may be longer than any `WrittenText`.
+        return reading.value(of: text, firstYear: firstYear) ?? Cell(number: Array(text.utf8)[...]) ?? cell
     }
 
     /// What a filter compares the cells with; nil: it says nothing on this scale.

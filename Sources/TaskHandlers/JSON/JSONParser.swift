@@ -21,7 +21,7 @@ struct JSONParser {
 
     /// Documents one after the other, as JSON lines are, or only one.
     static func documents(_ bytes: [UInt8]) throws(HandlerError) -> [JSONValue] {
-        try read(bytes) { parser throws(JSONError) in
+        try read(bytes, reportsLine: true) { parser throws(JSONError) in
             var values: [JSONValue] = []
             repeat {
                 values.append(try parser.value(depth: 0))
@@ -65,14 +65,16 @@ struct JSONParser {
 
     private init(_ bytes: [UInt8]) { reader = JSONPullParser(bytes, maximumDepth: Limits.handledDepth) }
 
+    /// - Parameter reportsLine: adds the line number to an error, for files that people edit.
     private static func read<Value>(
-        _ bytes: [UInt8], _ body: (inout JSONParser) throws(JSONError) -> Value
+        _ bytes: [UInt8], reportsLine: Bool = false, _ body: (inout JSONParser) throws(JSONError) -> Value
     ) throws(HandlerError) -> Value {
         var parser = JSONParser(bytes)
         do {
             return try body(&parser)
         } catch {
-            throw .invalidPayload("not valid JSON: \(parser.words(for: error)) (at byte \(error.offset))")
+            let line = reportsLine ? ", in line \(1 + bytes[..<error.offset].count { $0 == UInt8(ascii: "\n") })" : ""
+            throw .invalidPayload("not valid JSON: \(parser.words(for: error)) (at byte \(error.offset)\(line))")
         }
     }
 
