@@ -253,7 +253,7 @@ final class RedisClient: @unchecked Sendable {
         if url.database != 0 { commands.append(["SELECT", .text(String(url.database))]) }
         commands.append(["INFO", "server"])
         commands.append(["INFO", "memory"])
-        commands += RedisSharding.probes(plainPrefix: plainPrefix, taggedPrefix: taggedPrefix)
+        commands.append(RedisSharding.probe(prefix: plainPrefix))
         for script in RedisScript.allCases { commands.append(["SCRIPT", "LOAD", .text(script.source)]) }
         pipeline(commands, on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
@@ -287,9 +287,7 @@ final class RedisClient: @unchecked Sendable {
                 .refused("\(link.address) is a Redis Sentinel, which is not supported: set --registry to the primary"))
         }
         caution = Self.caution(about: rest.popFirst(), at: link.address)
-        isSharded =
-            RedisSharding.needsHashTags(plain: rest.popFirst(), tagged: rest.popFirst())
-            || mode == Array("cluster".utf8)
+        isSharded = RedisSharding.needsHashTags(probeReply: rest.popFirst(), mode: mode)
         // A remembered address may have been reassigned to an unrelated server.
         guard isSharded || candidate == configuredServer else {
             return link.close(.refused("Redis at \(link.address) is no longer part of the Redis Cluster"))

@@ -2,27 +2,22 @@ import ApusPrimitives
 
 /// Detects a sharded Redis, and reads the addresses of its servers from replies.
 enum RedisSharding {
-    /// Two scripts that do nothing: the first names keys in different hash slots, the second the same keys with a hash tag.
+    /// A script that does nothing, and names keys in different hash slots.
     ///
-    /// The replies show whether hash tags are needed. `INFO` does not always: its fields differ between vendors, an ACL may deny it,
+    /// The reply shows whether hash tags are needed. `INFO` does not always: its fields differ between vendors, an ACL may deny it,
     /// and a sharding proxy may report a standalone server.
-    static func probes(plainPrefix: String, taggedPrefix: String) -> [[RedisPart]] {
-        [plainPrefix, taggedPrefix].map { prefix in
-            ["EVAL", "return 0", "3"] + ["sentinel", "uuid", "members"].map { RedisPart.text(prefix + $0) }
-        }
+    static func probe(prefix: String) -> [RedisPart] {
+        ["EVAL", "return 0", "3"] + ["sentinel", "uuid", "members"].map { RedisPart.text(prefix + $0) }
     }
 
-    /// - Parameters:
-    ///   - plain: the reply to the first probe.
-    ///   - tagged: the reply to the second probe.
-    static func needsHashTags(plain: RedisValue?, tagged: RedisValue?) -> Bool {
-        func isError(_ reply: RedisValue?, _ codes: Substring...) -> Bool {
-            guard case .error(let text)? = reply else { return false }
-            return text.split(separator: " ").prefix(2).contains(where: codes.contains)
-        }
+    /// - Parameter mode: the server's mode according to `INFO`; nil if that is denied or lacks the field.
+    static func needsHashTags(probeReply: RedisValue?, mode: [UInt8]?) -> Bool {
+        guard mode != Array("cluster".utf8) else { return true }
+        guard case .error(let text)? = probeReply else { return false }
+        let codes = text.split(separator: " ").prefix(2)
         // Redis checks the ACL before the slots, and the ACL of a sharded Redis may allow only tagged keys.
-        return isError(plain, "CROSSSLOT", "MOVED", "ASK", "CLUSTERDOWN")
-            || isError(plain, "NOPERM") && !isError(tagged, "NOPERM")
+        return codes.contains { ["CROSSSLOT", "MOVED", "ASK", "CLUSTERDOWN"].contains(String($0)) }
+            || mode == nil && codes.contains("NOPERM") && text.split(separator: " ").contains { $0.hasPrefix("key") }
     }
 
     /// The address in `MOVED 3999 10.0.0.7:6381`. An IPv6 host has no brackets there.
