@@ -9,6 +9,8 @@ public struct DeadLetterChangeDocument: EncodedDocument {
     public var count: Int
     /// Others that fit the filter, for which there is no room now.
     public var left: Int
+    /// Others that fit the filter, and that a request by id would reject. Nil: of a version without it.
+    public var rejected: Int?
     /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
     public var missing: [String]
     /// Of the ids that were given: no dead letters, or not to be reached now. Nil: of a version without it.
@@ -20,6 +22,7 @@ public struct DeadLetterChangeDocument: EncodedDocument {
         action = isPurge ? "purged" : "retried"
         count = outcome.done
         left = outcome.left
+        rejected = outcome.rejected
         missing = outcome.missing.map(\.rawValue)
         skipped = []
         id = outcome.retry?.description

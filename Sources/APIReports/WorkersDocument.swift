@@ -68,3 +68,13 @@ extension WorkersDocument.Slot {
         since = slot.since
     }
 }
+
+extension WorkersDocument {
+    /// For a token with patterns, which must not learn the ids of tasks outside of them.
+    public mutating func removeTaskIDs() {
+        for node in nodes.indices {
+            for slot in nodes[node].slots.indices { nodes[node].slots[slot].taskID = nil }
+        }
+        for worker in (workers ?? []).indices { workers?[worker].running = [] }
+    }
+}

@@ -31,13 +31,18 @@ extension Client {
         try await answer("/api/tasks/\(try Self.segment(id))/fail", ["type": type, "message": message])
     }
 
-    /// Gives a signal its value, for tasks that wait for it now or within a week.
+    /// Gives a signal its value, for tasks that wait for it now or within `ttl`.
     ///
-    /// - Parameter name: 1...200 bytes.
+    /// - Parameters:
+    ///   - name: 1...200 bytes.
+    ///   - ttl: how long the value is kept; nil: a week.
     /// - Returns: false: it had a value before, which stays.
     @discardableResult
-    public func signal(_ name: String, _ value: some Encodable & Sendable = NoOutput()) async throws -> Bool {
-        try await answer("/api/signals/\(try Self.segment(name))", value)
+    public func signal(_ name: String, _ value: some Encodable & Sendable = NoOutput(), ttl: Duration? = nil)
+        async throws -> Bool
+    {
+        let query = ttl.map { "?ttl=\($0.components.seconds)" } ?? ""
+        return try await answer("/api/signals/\(try Self.segment(name))" + query, value)
     }
 
     /// Has the cluster keep a file of up to 12 MB, so that every node and worker can read it.

@@ -22,6 +22,7 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     case sync
     case ioUring = "io-uring"
     case copies
+    case minCopies = "min-copies"
     case maxQueued = "max-queued"
     case maxQueuedBytes = "max-queued-bytes"
     case onSplit = "on-split"

@@ -115,7 +115,11 @@ public final class Node: Sendable {
 
     /// Takes no new work, hands its ledgers over, finishes what runs here, and leaves. Gives up waiting after `limit`: what
     /// is left is taken over like that of a node that died.
-    public func leave(within limit: Duration) async { await core.leave(within: limit) }
+    ///
+    /// - Parameter beforeFarewell: runs while the node is still a member, and can therefore still forward requests.
+    public func leave(within limit: Duration, beforeFarewell: () async -> Void = {}) async {
+        await core.leave(within: limit, beforeFarewell: beforeFarewell)
+    }
 
     /// The name service says now where the seeds are: they are asked.
     public func setSeeds(_ seeds: [Seed]) { core.setSeeds(seeds) }

@@ -28,6 +28,8 @@ public struct NodeConfiguration: Sendable {
     public var maxQueuedBytes: Int
     /// How many nodes hold each task; of the node that founds the cluster.
     public var copies: UInt8
+    /// The node rejects submissions that fewer nodes than this would hold.
+    public var minCopies = 1
     /// When an entry of the journal counts as durable.
     public var sync: SyncPolicy
     /// What a node does that has lost the other half of a cluster of two, and knows of no tie-breaker.

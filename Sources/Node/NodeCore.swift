@@ -102,7 +102,9 @@ package final class NodeCore: Sendable {
 
     /// Takes no new work, hands its ledgers over, finishes what runs here, and leaves. Gives up waiting after `limit`: what
     /// is left is taken over like that of a node that died. Returns at once when the node cannot go on: see `breakdown`.
-    package func leave(within limit: Duration) async {
+    ///
+    /// - Parameter beforeFarewell: runs while the node is still a member, and can therefore still forward requests.
+    package func leave(within limit: Duration, beforeFarewell: () async -> Void = {}) async {
         let actors = context.colleagues
         let deadline = context.now + limit
         await onLoop {
@@ -118,7 +120,7 @@ package final class NodeCore: Sendable {
                     $0.isIdle || !$0.isBusy && !context.views.hasCompany
                 }
                 return isSettled && !context.views.isNeeded && actors.registry.onLoop { $0.isIdle }
-                    && (context.results.count == 0 || !context.views.hasCompany)
+                    && (context.results.count == 0 || !actors.queue.onLoop { $0.isHandingOver })
             }
             done = isDone ? done + 1 : 0
             // A state to be reached, looked at twenty times a second: nobody is waiting for the result more urgently.
@@ -126,6 +128,7 @@ package final class NodeCore: Sendable {
         }
         // A node that breaks down says nothing: the others find out, as when it is killed.
         guard breakdown == nil else { return }
+        await beforeFarewell()
         await actors.membership.leave()
         context.logger.info("left")
     }

@@ -115,6 +115,10 @@ struct NodeVerb: AsyncParsableCommand {
     @Option(help: "Nodes that hold each task, 1...5; as the node that founds the cluster says. (default: 2)")
     var copies: String?
 
+    @Option(
+        help: "Reject submissions with 503 while fewer nodes than this would hold them; at most --copies. (default: 1)")
+    var minCopies: String?
+
     @Option(help: "Open tasks that this node takes before it answers 503. (default: 1000000)")
     var maxQueued: String?
 
@@ -212,7 +216,8 @@ struct NodeVerb: AsyncParsableCommand {
             .advertise: advertise, .httpCertificate: httpCertificate, .httpCertificateKey: httpCertificateKey,
             .data: data, .work: work, .backups: backups,
             .registry: registry, .seeds: seeds, .cluster: cluster, .slots: slots, .queues: queues, .sync: sync,
-            .copies: copies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .tokens: tokens,
+            .copies: copies, .minCopies: minCopies, .maxQueued: maxQueued, .maxQueuedBytes: maxQueuedBytes,
+            .onSplit: onSplit, .tokens: tokens,
             .clusterKey: clusterKey, .open: open,
             .outbound: outbound, .callbackSecrets: callbackSecrets, .smtp: smtp, .programs: programs,
             .secrets: secrets,

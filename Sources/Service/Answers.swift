@@ -16,6 +16,8 @@ public enum AnswerOutcome: Sendable, Hashable {
     case needsNoAnswer
     /// The tasks that it depends on have not ended.
     case early
+    /// The capacity for signals and files is used up.
+    case storageFull
 }
 
 /// What came of a signal or a file.
@@ -23,16 +25,31 @@ public enum DepositOutcome: Sendable, Hashable {
     /// - Parameter isRecorded: false: the signal had its value before.
     case kept(TaskID, isRecorded: Bool)
     case refused(SubmissionRefusal)
+    /// The capacity for signals and files is used up.
+    case storageFull
 }
 
 /// Signals and files are tasks that a client completes. Two steps make each: the task, then its value.
 extension ClusterService {
     /// Gives a signal its value, whether or not anybody waits for it yet.
-    public func signal(_ name: String, value: [UInt8]) async -> DepositOutcome {
-        let first = await deposit(value, in: .signal(name, awaitedFor: 0))
-        // Its task has expired, or was cancelled, between the two steps: the next one is new.
-        guard case .refused(.late) = first else { return first }
-        return await deposit(value, in: .signal(name, awaitedFor: 0))
+    ///
+    /// - Parameter milliseconds: how long the value is kept.
+    public func signal(_ name: String, value: [UInt8], for milliseconds: UInt64 = Limits.signalMemory) async
+        -> DepositOutcome
+    {
+        var spec = TaskSpec.signal(name, awaitedFor: 0)
+        spec.resultTTL = milliseconds
+        for _ in 0..<2 {
+            let outcome = await deposit(value, in: spec)
+            // Its task has expired, or was cancelled, between the two steps: the next one is new.
+            guard case .refused(.late)? = outcome else {
+                if let outcome { return outcome }
+                break
+            }
+        }
+        // The name is bound to a value that was lost. `start` ignores that binding.
+        spec.unique?.until = .start
+        return await deposit(value, in: spec) ?? .refused(.late)
     }
 
     /// - Parameter milliseconds: for how long it is kept.
@@ -43,10 +60,11 @@ extension ClusterService {
             type: TaskSpec.waitType, queue: StoredFile.queue, expiry: Limits.uploadPatience, resultTTL: milliseconds,
             metadata: file.name.map { [TaskSpec.Label(key: "name", value: $0)] } ?? [])
         spec.submittedBy = submittedBy
-        return await deposit(file.json, in: spec)
+        return await deposit(file.json, in: spec) ?? .refused(.late)
     }
 
-    private func deposit(_ value: [UInt8], in spec: TaskSpec) async -> DepositOutcome {
+    /// - Returns: nil if the task that was returned for `spec` is not kept any more.
+    private func deposit(_ value: [UInt8], in spec: TaskSpec) async -> DepositOutcome? {
         let id: TaskID
         switch await submit([spec]).first {
         case .accepted(let task): id = task.id
@@ -55,18 +73,21 @@ extension ClusterService {
         case .refused(let refusal): return .refused(refusal)
         }
         do throws(Untold) {
-            guard case .ended(.completed, let isRecorded) = try await answer(id, with: .value(value)) else {
-                return .refused(.late)
+            switch try await answer(id, with: .value(value)) {
+            case .ended(.completed, let isRecorded): return .kept(id, isRecorded: isRecorded)
+            case .storageFull:
+                // Dropped: the task of a rejected file expires by itself; cancelling it only frees the disk space sooner.
+                if !spec.isSignal { _ = try? await cancel(id) }
+                return .storageFull
+            case .ended, .needsNoAnswer, .early: return .refused(.late)
             }
-            return .kept(id, isRecorded: isRecorded)
         } catch {
             switch error {
             case .archived(let document):
                 let status = JSONPullParser.value(at: ["status"], in: document)
                 return status?.elementsEqual("\"completed\"".utf8) == true
                     ? .kept(id, isRecorded: false) : .refused(.late)
-            // Its key counts for as long as its value should have been kept.
-            case .expired, .unknown: return spec.isSignal ? .kept(id, isRecorded: false) : .refused(.late)
+            case .expired, .unknown: return nil
             case .unavailable(let reason), .unconfirmed(let reason): return .refused(.unavailable(reason))
             }
         }
@@ -91,7 +112,7 @@ extension ClusterService {
 
 extension StoredFile {
     /// The queue of the tasks that stand for files.
-    public static let queue = "files"
+    public static let queue = TaskSpec.fileQueue
 
     /// As the result of its task.
     fileprivate var json: [UInt8] {

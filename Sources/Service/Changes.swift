@@ -35,6 +35,8 @@ public struct DeadLetterChangeOutcome: Sendable, Hashable {
     public var done: Int
     /// Others that fit, for which there is no room now.
     public var left: Int
+    /// Others that fit, and that the rules for a retry or purge reject.
+    public var rejected = 0
     /// Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out.
     public var missing: [NodeName]
     /// What to ask for its outcome with; nil: of a purge.

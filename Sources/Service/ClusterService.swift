@@ -163,6 +163,8 @@ public protocol ClusterService: Sendable {
     func isLive() async -> Bool
     /// Nil if the node takes submissions, else why it does not.
     func unreadiness() async -> String?
+    /// Nil unless new tasks would have fewer copies than they must, or than they will have in a moment.
+    func replicaShortage() async -> String?
     /// Of a node that takes submissions: why no further node should be taken away after its start; nil: nothing is waited for.
     func arrival() async -> String?
 
@@ -249,6 +251,8 @@ public enum SubmissionRefusal: Sendable, Hashable {
     case unavailable(String)
     /// No node of the cluster has a handler for this type; the nearest known name if there is one: 422.
     case unknownTaskType(nearest: String?)
+    /// The workflow in the payload of an `apus.workflow` task names a type that no node serves.
+    case unknownNestedType(String, nearest: String?)
     /// Tasks that it is to wait for are not there, or their results' time is up: their positions. 422.
     case unknownParents([Int])
     /// Sent to the node that has to decide, which did not answer in time. It may have been accepted: ask for the id. 504.
@@ -274,7 +278,8 @@ extension SubmissionRefusal {
             .diskFull((disks + more).sorted { $0.node < $1.node })
         // As soon as any of them has room.
         case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
-        case (.full, .diskFull), (.unknownTaskType, _), (.unknownParents, _), (.unconfirmed, _), (.keyConflict, _),
+        case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),
+            (.unconfirmed, _), (.keyConflict, _),
             (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _),
             (.olderMember, _):
             self

@@ -43,6 +43,8 @@ public enum ScheduleOutcome: Hashable, Sendable {
     case callbackUnsigned
     /// No node has a handler for its task's type: 422.
     case unknownTaskType(nearest: String?)
+    /// The workflow in the payload names a type that no node serves.
+    case unknownNestedType(String, nearest: String?)
     case refused(SettingsRefusal)
     /// Nothing was done, and why: 503.
     case unavailable(String)

@@ -27,6 +27,8 @@ public struct WorkflowDraft: Sendable, Hashable {
     public var idempotency: TaskSpec.Idempotency?
     /// Whom to tell when all of it has ended.
     public var callbackURL: String?
+    /// For added steps: no further part follows.
+    public var isLastPart = false
 
     public init(
         name: String? = nil, plan: WorkflowPlan = WorkflowPlan(), steps: [Step],
@@ -44,8 +46,8 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// The metadata under which a workflow has its name.
     public static let nameLabel = "name"
 
-    public static let groupRule =
-        "a workflow may have \(Limits.workflowGroups) groups, with \(Limits.groupedSteps) steps in all"
+    public static let sizeRule =
+        "a workflow may have \(Limits.workflowTasks) steps outside of groups, and \(Limits.workflowGroups) groups with \(Limits.groupedSteps) steps in all"
 
     /// The workflow and its tasks, under these ids.
     public func specs(ids: [TaskID]) -> [TaskSpec] {
@@ -54,8 +56,10 @@ public struct WorkflowDraft: Sendable, Hashable {
 
     /// The tasks alone, in a workflow that exists.
     public func specs(of workflow: TaskID, ids: [TaskID]) -> [TaskSpec] {
-        steps.map { step in
+        let hasCompensations = steps.contains { $0.compensation != nil }
+        return steps.map { step in
             var spec = step.spec
+            if hasCompensations, spec.saga == nil { spec.saga = .ownWorkflow }
             spec.dependencies.parents = step.parents.map { ids[$0] } + spec.dependencies.parents
             spec.workflow = WorkflowPart(
                 workflow: workflow, ref: step.ref, role: .step, compensation: step.compensation)
@@ -105,7 +109,10 @@ public struct WorkflowDraft: Sendable, Hashable {
 
     /// Every task type that it needs.
     public var taskTypes: Set<String> {
-        Set(steps.map(\.spec.type) + steps.compactMap(\.compensation?.type) + plan.callbacks.map(\.followUp.type))
+        let followUps = steps.compactMap(\.compensation) + plan.callbacks.map(\.followUp)
+        return Set(
+            steps.flatMap(\.spec.requiredTypes)
+                + followUps.flatMap { TaskSpec(type: $0.type, payload: $0.payload).requiredTypes })
     }
 }
 
@@ -151,7 +158,7 @@ public enum WorkflowExtension: Sendable, Hashable {
     case over
     /// Another one is called so since: 409.
     case taken
-    /// It would have more groups, or steps in groups, than may be: 422.
+    /// It would have too many steps or groups: 422.
     case tooLarge
 }
 

@@ -117,7 +117,7 @@ public struct WorkerGrant: Hashable, Sendable {
     }
 }
 
-/// Leases of workers that an owner looks after, and when they end. Memory only: a new owner gives each its whole time again.
+/// Leases of workers that an owner looks after, and when they end. Memory only: a new owner gives each lease its recorded duration again.
 struct WorkerWatches: Sendable {
     struct Watch: Sendable {
         let lease: WorkerLease
@@ -130,6 +130,8 @@ struct WorkerWatches: Sendable {
         var desk: NodeName?
         /// When it is looked at next; nil: nothing is set.
         var alarm: Instant?
+        /// The sequence number of the entry that last changed the duration of the lease.
+        var changedBy: UInt64 = 0
 
         var next: Instant { min(heardBy, end) }
     }
@@ -157,6 +159,8 @@ struct WorkerWatches: Sendable {
         watches[id]?.heardBy = now + silence
         if let desk { watches[id]?.desk = desk }
     }
+
+    mutating func noteChange(of id: TaskID, by sequence: UInt64) { watches[id]?.changedBy = sequence }
 
     /// The worker has left the node at which it was. If it has been at another one since, that knows better.
     mutating func shorten(_ id: TaskID, to silence: Duration, at now: Instant, desk: NodeName) {

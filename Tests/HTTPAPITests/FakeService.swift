@@ -372,6 +372,7 @@ final class FakeService: ClusterService {
 
     func isLive() async -> Bool { update { $0.isLive } }
     func unreadiness() async -> String? { update { $0.unreadiness } }
+    func replicaShortage() async -> String? { nil }
     func arrival() async -> String? { update { $0.arrival } }
     func recovery() async -> ApusService.RecoveryReport? { update { $0.recovery } }
     func recover(givingUp: Bool) async -> RecoveryOutcome {

@@ -47,7 +47,8 @@ import Testing
         }
         if let join { specs[specs.count - 1].join = join }
         let ids = bench.node.owner.makeIDs(for: Sample.ledger, count: specs.count, microseconds: 2)
-        return bench.node.owner.extendWorkflow(bench.root, specs, ids: ids, request: 2, at: bench.node.now)
+        return bench.node.owner.extendWorkflow(
+            bench.root, specs, ids: ids, request: 2, at: bench.node.now, timestamp: Sample.at)
     }
 
     @Test(arguments: [false, true]) func whatWasUndoneRunsAgainAndIsUndoneAgain(isTakenOver: Bool) throws {
@@ -96,7 +97,7 @@ import Testing
         try run(bench, failing: ["a"])
         archiveAll(bench)
         bench.node.owner.dropExpiredOutcomes(wallClock: Timestamp(milliseconds: 8 * 86_400_000))
-        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .beyondMending)
+        #expect(bench.node.carryOut(.mend([]), for: bench.root) == .unknown)
         #expect(bench.node.owner.derivedFault() == nil)
     }
 

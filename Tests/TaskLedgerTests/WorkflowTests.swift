@@ -237,8 +237,8 @@ struct WorkflowTests {
         #expect(undone.sorted() == ["undo-a", "undo-b"])
     }
 
-    @Test func theEndsOfStepsAscendWhateverTheClockSays() throws {
-        let bench = try Bench([("a", [], false), ("b", [], false), ("c", [], false)])
+    @Test func theEndsOfStepsWithCompensationsAscendWhateverTheClockSays() throws {
+        let bench = try Bench([("a", [], true), ("b", [], true), ("c", [], true)])
         let starts = bench.starts()
         for ref in ["c", "a", "b"] { try bench.complete(starts[ref]) }
         let records = ["c", "a", "b"].compactMap { bench.refs[$0] }.compactMap { bench.node.owner.task($0) }
@@ -285,7 +285,7 @@ struct WorkflowTests {
             let ids = bench.node.owner.makeIDs(for: Sample.ledger, count: refs.count, microseconds: 1)
             for (ref, id) in zip(refs, ids) where bench.refs[ref] == nil { bench.refs[ref] = id }
             return bench.node.owner.extendWorkflow(
-                bench.root, refs.map(spec), ids: ids, request: 3, at: bench.node.now)
+                bench.root, refs.map(spec), ids: ids, request: 3, at: bench.node.now, timestamp: Sample.at)
         }
         #expect(extend("b", "c") == .done)
         #expect(extend("d", "b") == .taken)
@@ -303,7 +303,9 @@ struct WorkflowTests {
         _ = bench.settle()
         #expect(bench.status == .failed)
         #expect(extend("f") == .over)
-        #expect(bench.node.owner.extendWorkflow(Sample.task(7), [], ids: [], request: 4, at: .zero) == .unknown)
+        #expect(
+            bench.node.owner.extendWorkflow(Sample.task(7), [], ids: [], request: 4, at: .zero, timestamp: Sample.at)
+                == .unknown)
     }
 
     /// Whoever finds all there that it wants to add has to know that it is committed, even if no more can be added.
@@ -311,7 +313,8 @@ struct WorkflowTests {
         let bench = try Bench([("a", [], false)])
         let starts = bench.starts()
         func addNothing() -> ExtensionDecision {
-            bench.node.owner.extendWorkflow(bench.root, [], ids: [], request: 9, at: bench.node.now)
+            bench.node.owner.extendWorkflow(
+                bench.root, [], ids: [], request: 9, at: bench.node.now, timestamp: Sample.at)
         }
         func isAnswered() -> Bool {
             bench.node.turn().others.contains { if case .accepted(request: 9) = $0 { true } else { false } }

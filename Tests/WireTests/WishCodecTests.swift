@@ -38,7 +38,9 @@ import Testing
         }
         for decision in TaskChangeDecision.allCases {
             let reply = TaskChangeReply(decision: decision, record: nil)
-            #expect(GoldenSamples.hex { $0.taskChangeReply(reply) } == "0\(String(decision.rawValue, radix: 16))00")
+            #expect(
+                GoldenSamples.hex { $0.taskChangeReply(reply) }
+                    == String("0\(String(decision.rawValue, radix: 16))00".suffix(4)))
             let decoded = try Self.decode(Self.bytes { $0.taskChangeReply(reply) }) { reader throws(WireError) in
                 try reader.taskChangeReply()
             }

@@ -24,7 +24,7 @@ FIRST_TIER_SUITES = {"AnyNode", "Stealing", "Crash", "Restart", "CommandLineVerb
 #: The files of `Tests/Python` in the second tier: they need a database server, build packages, or mainly test the server.
 SECOND_TIER_PYTHON = {
     "test_outbox", "test_backup", "test_causes", "test_large_workflows", "test_packages", "test_past", "test_progress", "test_seeing", "test_tls",
-    "test_operations",
+    "test_operations", "test_combinations",
 }
 #: Suites and files that assert how long something takes.
 TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk"}

@@ -80,7 +80,11 @@ extension Operation.Parameter {
 
 extension API {
     /// `GET /api/workers`
-    func workers(_ request: APIRequest) async throws -> Response { json(WorkersDocument(await service.workforce())) }
+    func workers(_ request: APIRequest) async throws -> Response {
+        var document = WorkersDocument(await service.workforce())
+        if confined != nil { document.removeTaskIDs() }
+        return json(document)
+    }
 
     /// `GET /api/cluster`
     func cluster(_ request: APIRequest) async throws -> Response {
@@ -136,6 +140,7 @@ extension API {
     /// `GET /readyz`
     func ready(_ request: APIRequest) async throws -> Response {
         if let reason = await service.unreadiness() { throw Problem.unavailable(reason) }
+        if let reason = await service.replicaShortage() { throw Problem.unavailable(reason) }
         if let reason = await service.arrival() { throw Problem.unavailable(reason) }
         return json(StatusDocument(status: "ready", node: service.nodeName.rawValue))
     }

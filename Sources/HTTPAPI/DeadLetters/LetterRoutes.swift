@@ -119,7 +119,7 @@ extension API {
         if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
             throw Problem(.wrongState, "task \(id) is \(task.status.name): it is no dead letter", id: id)
         }
-        if let response = try await retryWithWorkflow(id, nil) { return response }
+
         return try await carryOut(.retry, for: id)
     }
 
@@ -149,16 +149,24 @@ extension API {
     private func carryOut(_ wish: TaskChange, for ids: [TaskID]) async -> DeadLetterChangeDocument {
         var document = DeadLetterChangeDocument(
             DeadLetterChangeOutcome(done: 0, left: 0, missing: []), isPurge: wish == .purge)
-        for id in ids {
+        // The retry of one step restarts the other failed steps of its workflow, so all are looked up first.
+        var workflows: [TaskID: TaskID] = [:]
+        var others: Set<TaskID> = []
+        for id in wish == .retry ? ids : [] {
+            guard case .found(let task) = await service.task(id, wait: nil) else { continue }
             // What ended otherwise is no dead letter, though it could be run again.
-            if wish == .retry, case .found(let task) = await service.task(id, wait: nil), task.status != .failed {
-                document.skipped?.append(id)
-                continue
-            }
+            if task.status != .failed { others.insert(id) }
+            if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
+        }
+        var retried: Set<TaskID> = []
+        for id in ids {
             // Dropped: the client is told that it was skipped.
-            switch try? await service.carryOut(wish, for: id) {
-            case .done: document.count += 1
+            switch others.contains(id) ? nil : try? await service.carryOut(wish, for: id) {
+            case .done:
+                document.count += 1
+                if let workflow = workflows[id] { retried.insert(workflow) }
             case .refused(.full, _): document.left += 1
+            case .refused(.inWorkflow, _) where workflows[id].map(retried.contains) == true: document.count += 1
             case .refused, nil: document.skipped?.append(id)
             }
         }
@@ -190,6 +198,7 @@ extension Schemas {
     static let sweep = object([
         "action": words(["retried", "purged"]), "count": count,
         "left": described(count, "Others that fit, for which there is no room now."),
+        "rejected": described(count, "Others that fit the filter, and that a request by id would reject with 409."),
         "missing": described(
             array(string),
             "Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out. Ask again."

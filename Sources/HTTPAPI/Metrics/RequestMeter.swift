@@ -15,6 +15,8 @@ final class RequestMeter: Sendable {
     private let operations: [String: Answers]
     private let times = (0...RequestMeter.bounds.count).map { _ in Counter() }
     private let nanoseconds = Counter()
+    /// Successful requests, except probes and monitoring.
+    let served = Counter()
     private let refusals = [401, 403, 429].map { (status: $0, count: Counter()) }
 
     init(_ routes: [Route]) {
@@ -25,6 +27,7 @@ final class RequestMeter: Sendable {
     fileprivate func note(_ route: Route, _ request: APIRequest, _ status: Int, took: Duration) {
         guard let answers = operations[route.operation.id] else { return }
         answers.classes[min(max(status / 100, 1), 5) - 1].add()
+        if status < 300, route.scope != .any, route.scope != .watch { served.add() }
         if route.mayWait(for: request) { return }
         times[Histogram.place(of: took.secondsValue, in: Self.bounds)].add()
         nanoseconds.add(Int(took.nanoseconds))

@@ -23,6 +23,8 @@ struct API: Sendable {
     var gate: TokenGate?
     /// Of the request that is being answered; nil: it has no token, and needs none.
     var caller: Caller?
+    /// The request comes from a step of a workflow with compensations, which submits its nested workflow.
+    var isInSaga = false
     var requests = RequestMeter(Route.all)
     let recent = RecentAnswers()
     let logger: Logger

@@ -89,6 +89,8 @@ extension API {
         case .changed(let report): return json(ScheduleDocument(report), reserving: 2048)
         case .unknownTimeZone(let reason): throw Problem.invalid("/time_zone", reason)
         case .callbackUnsigned: throw Problem.callbackUnsigned
+        case .unknownNestedType(let type, let nearest):
+            throw Problem.unknownTaskType(type, nearest: nearest, at: "/task/payload")
         case .unknownTaskType(let nearest):
             throw Problem.unknownTaskType(draft.task.type, nearest: nearest, at: "/task/task_type")
         case .refused(let refusal): throw problem(of: refusal, request)

@@ -55,6 +55,9 @@ public struct APIServer: Sendable {
         }
     }
 
+    /// The number of successful requests so far, except probes and monitoring.
+    public var servedRequests: UInt64 { UInt64(requests.served.total) }
+
     /// Stops accepting, answers what it has begun (long polls at once, with what is known then), and closes the connections.
     public func shutdown() async { await server.shutdown() }
 }

@@ -1,3 +1,4 @@
+package import ApusPrimitives
 public import ApusService
 import ApusWebServer
 import HTTPTypes
@@ -5,11 +6,22 @@ public import Logging
 
 /// The HTTP API without a server, for programs in the same process.
 public struct DirectAPI: Sendable {
-    private let responder: APIResponder
+    private var api: API
+    private let routes = RouteTable(Route.all)
 
     public init(service: any ClusterService, logger: Logger) {
-        let api = API(service: service, clock: wallClock, logger: logger)
-        responder = APIResponder(api: api, routes: RouteTable(Route.all))
+        self.init(service: service, logger: logger, clock: wallClock)
+    }
+
+    package init(service: any ClusterService, logger: Logger, clock: @escaping @Sendable () -> Timestamp) {
+        api = API(service: service, clock: clock, logger: logger)
+    }
+
+    /// A copy for requests on behalf of a step of a workflow with compensations.
+    var inSaga: DirectAPI {
+        var copy = self
+        copy.api.isInSaga = true
+        return copy
     }
 
     public func answer(
@@ -18,7 +30,8 @@ public struct DirectAPI: Sendable {
         guard let method = HTTPRequest.Method(rawValue: method) else { return (405, []) }
         var headers: HTTPFields = body.isEmpty ? [:] : [.contentType: "application/json"]
         for (name, value) in given { if let name = HTTPField.Name(name) { headers[name] = value } }
-        let response = await responder.respond(to: Request(RequestHead(method, path, headers: headers), body: body))
+        let response = await APIResponder(api: api, routes: routes).respond(
+            to: Request(RequestHead(method, path, headers: headers), body: body))
         return (response.status.code, response.body)
     }
 }

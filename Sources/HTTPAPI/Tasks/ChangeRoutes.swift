@@ -66,7 +66,7 @@ extension API {
         let id = try taskID(request)
         _ = try request.query([])
         let payload = try MendingParser.payload(of: request)
-        if let response = try await retryWithWorkflow(id, payload) { return response }
+        try await requireWorkflowWithinPatterns(of: id)
         guard let payload else { return try await carryOut(.retry, for: id) }
         try await refuseOwnPayload(of: id)
         try await requireNewWords()
@@ -80,6 +80,9 @@ extension API {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
             throw Problem.invalid(
                 "/payload", "a task of the type \(task.spec.type) keeps its payload: retry it without one")
+        case .found(let task) where task.spec.isWorkflow:
+            throw Problem.invalid(
+                "/payload", "\(id) is a workflow: give its steps new payloads at /api/workflows/\(id)/retry")
         case .found(let task): if let problem = await objection(to: task.spec) { throw problem }
         case .unavailable(let reason): throw Problem.unavailable(reason)
         case .archived, .unknown, .expired: break
@@ -112,7 +115,9 @@ extension API {
         case .noLetter: return Problem(.wrongState, "task \(id) is \(status): it is no dead letter", id: id)
         case .inWorkflow:
             return Problem(
-                .wrongState, "task \(id) is a workflow, or belongs to one that is not over: submit it again", id: id)
+                .wrongState,
+                "task \(id) is a workflow, or a step that cannot be changed without its workflow: retry or cancel the workflow",
+                id: id)
         case .wouldExpire:
             return Problem(
                 .invalidInput, "/run_at: task \(id) would expire before it may start",
@@ -122,7 +127,20 @@ extension API {
             return Problem(
                 .full, "the node that owns task \(id) has no room for another open task", id: id,
                 headers: [.retryAfter: "1"])
-        case .done, .unknown, .unsettled, .needsNoAnswer, .early, .beyondMending, .noSuchFailure:
+        case .compensated:
+            let remedy = task?.spec.saga == .outerWorkflow ? "retry the outer workflow" : "submit the workflow again"
+            return Problem(
+                .wrongState,
+                "task \(id) cannot run alone, because compensations may have undone the steps before it: \(remedy)",
+                id: id)
+        case .superseded:
+            let successor =
+                task?.spec.isSignal == true
+                ? "a newer task represents its signal"
+                : task?.spec.unique != nil
+                    ? "a newer submission with its unique key has replaced it" : "its workflow has been retried since"
+            return Problem(.wrongState, "task \(id) is obsolete: \(successor)", id: id)
+        case .done, .unknown, .unsettled, .needsNoAnswer, .early, .beyondMending, .noSuchFailure, .storageFull:
             return Problem.unavailable("task \(id) is changing: try again")
         }
     }

@@ -70,6 +70,11 @@ extension SubmissionParser {
             let time = UInt64(clamping: now.milliseconds)
             spec.delay = align - time % align
             unique.window = time + spec.delay
+            if let expiry = spec.expiry, expiry > 0, expiry <= spec.delay {
+                reader.report(
+                    expiresAt == nil ? "/expires_in" : "/expires_at",
+                    "it would expire before its window of \"align\" ends")
+            }
         }
         if let limit = unique.atMost { spec.delay = min(spec.delay, limit) }
         if unique.onRepeat == .append {

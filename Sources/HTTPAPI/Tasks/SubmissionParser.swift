@@ -134,7 +134,13 @@ struct SubmissionParser {
 
     mutating func readTaskType(_ pointer: String) throws(JSONError) {
         guard let type = try reader.string(pointer) else { return }
-        let hasControls = type.utf8.contains { $0 < 0x20 || $0 == 0x7F }
+        // C0 and C1 controls, and the characters that reorder text.
+        let hasControls = type.unicodeScalars.contains { scalar in
+            switch scalar.value {
+            case ..<0x20, 0x7F...0x9F, 0x202A...0x202E, 0x2066...0x2069: true
+            default: false
+            }
+        }
         guard (1...Limits.nameBytes).contains(type.utf8.count), !hasControls else {
             return reader.report(
                 pointer, "must be 1...\(Limits.nameBytes) bytes without control characters, got \(quoted(type))")

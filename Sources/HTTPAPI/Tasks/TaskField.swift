@@ -39,7 +39,7 @@ enum TaskField: String, CaseIterable {
     /// The names that clients may use, the canonical one first.
     var names: [String] {
         switch self {
-        case .taskType: [rawValue, "name", "type"]
+        case .taskType: TaskSpec.typeFieldNames
         case .payload: [rawValue, "data"]
         default: [rawValue]
         }

@@ -66,7 +66,7 @@ extension Route {
                 ]),
             handler: { try await $0.submitBatch($1) }),
         Route(
-            method: .get, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .task, patterns: .task,
+            method: .get, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .task, patterns: .own,
             operation: Operation(
                 id: "getTask", summary: "One task, from whichever node has it.",
                 parameters: [.id, .wait, .at, .prefer],
@@ -236,6 +236,7 @@ extension API {
                 "the queue \(quoted(queue)) may hold \(limit.text), and no node has room for more of them; try again "
                     + "in \(retryAfter) seconds", headers: [.retryAfter: String(retryAfter)])
         case .unavailable(let reason): .unavailable(reason)
+        case .unknownNestedType(let type, let nearest): .unknownTaskType(type, nearest: nearest, at: "/payload")
         case .unknownTaskType(let nearest): .unknownTaskType(taskType, nearest: nearest, at: "/task_type")
         case .unknownParents(let positions):
             Problem(
@@ -277,6 +278,7 @@ extension API {
     func get(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         let query = try request.query(["wait", "at"])
+        if confined != nil, let parent = try await outcomeOfForeignParent(id) { return json(parent) }
         if let time = query["at"] { return try await get(id, at: time, mayWait: query["wait"] == nil) }
         let wait = try Wait.parse(query: query["wait"], prefer: request.headers[values: .prefer])
         switch await lookUpLong(id, wait, request) {
@@ -415,6 +417,7 @@ extension API {
     /// `DELETE /api/tasks/{id}`
     func cancel(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
+        try await requireWorkflowWithinPatterns(of: id)
         let gone = Problem(.alreadyFinished, "task \(id) has ended: nothing is left to cancel", id: id)
         switch try await ask(about: id, gone: gone, { try await service.cancel(id) }) {
         case .cancelled(let task): return json(TaskDocument(task), reserving: size(of: task))

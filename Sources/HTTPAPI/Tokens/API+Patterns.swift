@@ -44,6 +44,65 @@ extension API {
         guard try await isWithinPatterns(id) != false else { throw unknownTask(id) }
     }
 
+    /// For a task outside the caller's patterns: its outcome without its input, if a task within the patterns depends on it.
+    /// A worker needs this for a parent's result that is too large for the lease.
+    ///
+    /// - Returns: nil if the caller may read the whole task.
+    func outcomeOfForeignParent(_ id: TaskID) async throws(Problem) -> TaskDocument? {
+        guard let token = confined, try await isWithinPatterns(id) == false else { return nil }
+        var document: TaskDocument?
+        var isParent = gate?.handedOut.hasChild(of: id, for: token) == true
+        switch await service.task(id, wait: nil) {
+        case .found(let task):
+            document = TaskDocument(task)
+            // The lease may have come from another node.
+            // Dropped: without the workflow, the caller gets 404 as for any other task.
+            if !isParent, let root = task.spec.workflow?.workflow, let steps = try? await service.workflow(root).tasks {
+                isParent = steps.contains { child in
+                    token.covers(queue: child.spec.queue) && token.covers(type: child.spec.type)
+                        && (child.spec.dependencies.parents.contains(id)
+                            || child.spec.join.map { $0.group == nil || $0.group == task.spec.group } == true)
+                }
+            }
+        // Dropped: what is no task's document is no parent's either.
+        case .archived(let bytes): document = try? JSONDecoder().decode(TaskDocument.self, from: Data(bytes))
+        case .unavailable(let reason): throw .unavailable(reason)
+        case .unknown, .expired: break
+        }
+        guard isParent, let document, document.status == TaskStatus.completed.name else { throw unknownTask(id) }
+        var outcome = document
+        outcome.payload = RawJSON(Array("null".utf8))
+        (outcome.checkpoint, outcome.callback, outcome.unique, outcome.awaited) = (nil, nil, nil, nil)
+        (outcome.metadata, outcome.parents, outcome.idempotencyKey, outcome.orderingKey) = ([:], [], nil, nil)
+        return outcome
+    }
+
+    /// Retrying, cancelling or failing a step affects its whole workflow, so all of that has to be within the patterns.
+    func requireWorkflowWithinPatterns(of id: TaskID) async throws(Problem) {
+        guard let token = confined else { return }
+        do throws(Untold) {
+            let task = try await service.task(id, wait: nil).get()
+            guard let part = task.spec.workflow, part.isStep, !task.spec.isOfMessage else { return }
+            let workflow = try await service.workflow(part.workflow)
+            let specs = workflow.tasks.map(\.spec)
+            let followUps =
+                specs.compactMap(\.workflow?.compensation) + (workflow.root.spec.plan?.callbacks.map(\.followUp) ?? [])
+            let places = specs.map { ($0.queue, $0.type) } + followUps.map { ($0.queue, $0.type) }
+            // Only a sample of each group is known here, and nothing about an outer workflow.
+            if workflow.root.groups.isEmpty, workflow.root.spec.startingTask == nil,
+                places.allSatisfy({ token.covers(queue: $0) && token.covers(type: $1) })
+            {
+                return
+            }
+        } catch {
+            switch error {
+            case .unknown, .archived, .expired: return
+            case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
+            }
+        }
+        throw .outside(token, "this would affect steps of the task's workflow that may be outside of these")
+    }
+
     /// Of leases whose tasks this node has handed out itself, it needs to ask nobody.
     func requireWithinPatterns(_ leases: @autoclosure () -> [WorkerLease]) async throws(Problem) {
         guard let token = confined else { return }
@@ -126,7 +185,12 @@ extension API {
 
 /// The tasks that this node has lately given to workers whose tokens have patterns. For any thread.
 final class HandedOut: Sendable {
-    private typealias Places = [TaskID: (queue: String, type: String)]
+    private struct Key: Hashable {
+        var id: TaskID
+        /// The place is that of a task which depends on this one.
+        var isParent = false
+    }
+    private typealias Places = [Key: (queue: String, type: String)]
 
     /// When the newer ones are too many, the older ones go.
     private let places = Mutex<(newer: Places, older: Places)>(([:], [:]))  // Bound: twice `Limits.handedOut`.
@@ -135,13 +199,22 @@ final class HandedOut: Sendable {
         places.withLock { places in
             for task in tasks {
                 if places.newer.count >= Limits.handedOut { places = ([:], places.newer) }
-                places.newer[task.lease.attempt.id] = (task.spec.queue, task.spec.type)
+                let place = (task.spec.queue, task.spec.type)
+                places.newer[Key(id: task.lease.attempt.id)] = place
+                for (id, outcome) in zip(task.spec.dependencies.parents, task.parents) where outcome?.result == nil {
+                    places.newer[Key(id: id, isParent: true)] = place
+                }
             }
         }
     }
 
-    func has(_ id: TaskID, for token: TokenSettings) -> Bool {
-        guard let place = places.withLock({ $0.newer[id] ?? $0.older[id] }) else { return false }
+    func has(_ id: TaskID, for token: TokenSettings) -> Bool { has(Key(id: id), for: token) }
+
+    /// Whether one of them depends on this task, and its lease lacked the result.
+    func hasChild(of id: TaskID, for token: TokenSettings) -> Bool { has(Key(id: id, isParent: true), for: token) }
+
+    private func has(_ key: Key, for token: TokenSettings) -> Bool {
+        guard let place = places.withLock({ $0.newer[key] ?? $0.older[key] }) else { return false }
         return token.covers(queue: place.queue) && token.covers(type: place.type)
     }
 }

@@ -188,9 +188,12 @@ extension API {
         try await declareTypes(of: request)
         // Else every message that fits would be refused, for all its subscribers.
         let types = service.taskTypes
-        guard types.contains(task.type) || task.type == TaskSpec.nestedType else {
+        if let type = task.requiredTypes.first(where: {
+            !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isWait)
+        }) {
             throw Problem.unknownTaskType(
-                task.type, nearest: nearestName(to: task.type, among: types), at: "/task/task_type")
+                type, nearest: nearestName(to: type, among: types),
+                at: type == task.type ? "/task/task_type" : "/task/payload")
         }
         guard task.callbackURL == nil || service.signsCallbacks else { throw Problem.callbackUnsigned }
         if task.needsNewWords { try await requireNewWords() }

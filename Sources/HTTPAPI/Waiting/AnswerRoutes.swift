@@ -18,8 +18,9 @@ extension Route {
         Route(
             method: .post, path: "/api/signals/{signal}", scope: .submit,
             operation: Operation(
-                id: "sendSignal", summary: "Gives a signal its value, for those that wait for it now or within a week.",
-                parameters: [.signal], body: "SignalValue", isBodyOptional: true,
+                id: "sendSignal",
+                summary: "Gives a signal its value, for the tasks that wait for it now or within its ttl.",
+                parameters: [.signal, .ttl(default: "a week")], body: "SignalValue", isBodyOptional: true,
                 answers: [
                     .init(status: 200, description: "It has a value: this one, or an earlier one.", schema: "Answer")
                 ],
@@ -50,6 +51,12 @@ extension Route {
 }
 
 extension Operation.Parameter {
+    static func ttl(default standard: String) -> Self {
+        .query(
+            "ttl", ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.horizonSeconds))],
+            "Seconds for which it is kept; \(standard) by default.")
+    }
+
     fileprivate static let signal = Self(
         name: "signal", place: "path", schema: Schemas.signalName, description: "The name of a signal.")
 }
@@ -71,6 +78,7 @@ extension API {
         _ = try request.query([])
         if !request.body.isEmpty { _ = try BodyFormat.of(request.headers, allowsLines: false) }
         let answer = try read(request.body)
+        if case .failure = answer { try await requireWorkflowWithinPatterns(of: id) }
         let gone = Problem(.resultExpired, "task \(id) has ended, and is not kept any more", id: id)
         let outcome: AnswerOutcome = try await ask(about: id, gone: gone) {
             do {
@@ -88,6 +96,7 @@ extension API {
                 id: id)
         case .early:
             throw Problem(.wrongState, "task \(id) is not at its turn: tasks that it depends on have not ended", id: id)
+        case .storageFull: throw Problem.storageFull
         }
     }
 
@@ -104,7 +113,7 @@ extension API {
 
     /// `POST /api/signals/{signal}`
     func signal(_ request: APIRequest) async throws -> Response {
-        _ = try request.query([])
+        let lifetime = try lifetime(try request.query(["ttl"]), default: Limits.signalMemory)
         guard FieldReader.isSignal(request.parameter) else {
             throw Problem.invalid("signal", "\(FieldReader.signalRule), got \(quoted(request.parameter))")
         }
@@ -119,13 +128,23 @@ extension API {
                 throw Problem.malformed(error)
             }
         }
-        let (id, isRecorded) = try kept(await service.signal(request.parameter, value: value))
+        let (id, isRecorded) = try kept(await service.signal(request.parameter, value: value, for: lifetime))
         return json(AnswerDocument(id: id, status: .completed, isRecorded: isRecorded))
+    }
+
+    /// `?ttl`, in milliseconds.
+    func lifetime(_ query: [String: String], default standard: UInt64) throws(Problem) -> UInt64 {
+        guard let text = query["ttl"] else { return standard }
+        guard let seconds = Int(text), (1...Limits.horizonSeconds).contains(seconds) else {
+            throw Problem.invalid("?ttl", "must be 1...\(Limits.horizonSeconds) seconds, got \(quoted(text))")
+        }
+        return UInt64(seconds) * 1000
     }
 
     func kept(_ outcome: DepositOutcome) throws(Problem) -> (id: TaskID, isRecorded: Bool) {
         switch outcome {
         case .kept(let id, let isRecorded): return (id, isRecorded)
+        case .storageFull: throw .storageFull
         case .refused(.late): throw .unavailable("its task was cancelled at this moment; nothing was kept: try again")
         case .refused(let refusal): throw problem(of: refusal, taskType: TaskSpec.waitType)
         }
@@ -133,5 +152,14 @@ extension API {
 
     func requireNewWords() async throws(Problem) {
         if let refusal = await service.useNewWords() { throw problem(of: refusal, taskType: "") }
+    }
+}
+
+extension Problem {
+    fileprivate static var storageFull: Problem {
+        Problem(
+            .full,
+            "the capacity for signals and files is used up, and nothing was stored: wait until some expire, send them with a shorter ?ttl, or add nodes",
+            headers: [.retryAfter: "\(Limits.retryAfterSeconds)"])
     }
 }

@@ -15,9 +15,7 @@ extension Route {
                 summary: "Keeps the body, \(Limits.fileBytes) bytes of anything, where every node can hand it out.",
                 parameters: [
                     .query("name", ["type": "string", "minLength": 1], "Under which it is saved by who gets it."),
-                    .query(
-                        "ttl", ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.horizonSeconds))],
-                        "Seconds for which it is kept; a day if it is not given."),
+                    .ttl(default: "a day"),
                 ], takesBytes: true,
                 answers: [.init(status: 201, description: "It is kept; Location tells where.", schema: "File")],
                 problems: [
@@ -39,10 +37,7 @@ extension API {
     /// `POST /api/files`
     func storeFile(_ request: APIRequest) async throws -> Response {
         let query = try request.query(["name", "ttl"])
-        guard let seconds = Int(query["ttl"] ?? "86400"), (1...Limits.horizonSeconds).contains(seconds) else {
-            throw Problem.invalid(
-                "?ttl", "must be 1...\(Limits.horizonSeconds) seconds, got \(quoted(query["ttl"] ?? ""))")
-        }
+        let lifetime = try lifetime(query, default: 86_400_000)
         if let name = query["name"], !(1...Limits.keyBytes).contains(name.utf8.count) {
             throw Problem.invalid("?name", "must be 1...\(Limits.keyBytes) bytes, got \(name.utf8.count)")
         }
@@ -59,10 +54,10 @@ extension API {
             }
             file.contentType = type
         }
-        let time = Int64(seconds) * 1000
-        let (id, _) = try kept(await service.store(file, for: UInt64(time), submittedBy: caller?.token.name))
+
+        let (id, _) = try kept(await service.store(file, for: lifetime, submittedBy: caller?.token.name))
         return json(
-            FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + time)),
+            FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + Int64(lifetime))),
             status: .created, headers: [.location: "/api/files/\(id)"])
     }
 

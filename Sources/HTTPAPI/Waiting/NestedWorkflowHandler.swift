@@ -7,8 +7,11 @@ import Synchronization
 
 /// `apus.workflow`: a task whose payload is a workflow. So steps, schedules and subscriptions can start one.
 ///
-/// Its first attempt submits the workflow, under a key made of the task and its run, and waits for the end. The next one returns
-/// `{"workflow": ID, "results": {REF: ...}}` with the results of the last steps, or fails as the workflow has.
+/// The first attempt submits the workflow and waits for its end. The next one returns `{"workflow": ID, "results": {REF: ...}}`
+/// with the results of the last steps, or fails if the workflow has.
+///
+/// The link between the two is durable in both directions. The task's checkpoint names the workflow, so that a new run retries
+/// it. The workflow's idempotency key names the task (`TaskSpec.startingTask`), so that it is cancelled when the task ends.
 public final class NestedWorkflowHandler: TaskHandler {
     public let taskType = TaskSpec.nestedType
     private let api = Mutex<DirectAPI?>(nil)
@@ -18,24 +21,70 @@ public final class NestedWorkflowHandler: TaskHandler {
     /// A node needs its handlers before it has a service: this is called before it starts.
     public func open(_ api: DirectAPI) { self.api.withLock { $0 = api } }
 
-    public func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        guard let inner = attempt.awaited.last else {
-            throw AttemptWaits(Suspension(tasks: [try await submit(attempt)]))
+    /// Breaks the reference cycle between a node and this handler.
+    package func close() { api.withLock { $0 = nil } }
+
+    /// The checkpoint, which a new run keeps unless the task has completed.
+    private struct Link: Codable {
+        /// A retry with another payload starts another workflow.
+        var payloadDigest: String
+        /// The run in the workflow's idempotency key.
+        var keyRun: UInt32
+        /// The latest run that has submitted or retried the workflow.
+        var run: UInt32
+        var workflow: TaskID?
+
+        var bytes: [UInt8] {
+            get throws {
+                let encoder = JSONEncoder()
+                encoder.outputFormatting = .sortedKeys
+                return Array(try encoder.encode(self))
+            }
         }
-        guard let outcome = inner.outcome else { throw AttemptWaits(Suspension(tasks: [inner.id])) }
-        guard outcome.end == .completed else {
-            let cause = outcome.failure.map { ": \($0.message)" } ?? ""
-            throw HandlerError(
-                type: "workflow_failed", message: "workflow \(inner.id) is \(outcome.end.name)\(cause)",
-                isRetryable: false)
-        }
-        return try await results(of: inner.id)
     }
 
-    private func submit(_ attempt: TaskAttempt) async throws -> TaskID {
-        var headers = ["Idempotency-Key": "\(taskType)/\(attempt.id)/\(attempt.token.run)"]
+    public func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
+        let digest = Fingerprint.of(attempt.payload)
+        let fresh = Link(
+            payloadDigest: "\(digest.high).\(digest.low)", keyRun: attempt.token.run, run: attempt.token.run)
+        // Dropped: a checkpoint that is not a link is the same as none.
+        let saved = try? JSONDecoder().decode(Link.self, from: Data(attempt.checkpoint))
+        var link = saved?.payloadDigest == fresh.payloadDigest ? saved ?? fresh : fresh
+        // Apus 1.2 saved no link.
+        if saved == nil, let awaited = attempt.awaited.last,
+            awaited.outcome?.end != .completed || attempt.token.run == 1
+        {
+            link.workflow = awaited.id
+        }
+
+        let id = if let known = link.workflow { known } else { try await submit(attempt, link) }
+        link.workflow = id
+        let outcome = attempt.awaited.last { $0.id == id }?.outcome
+        if outcome?.end == .completed { return try await results(of: id) }
+        if link.run < attempt.token.run {
+            switch try await send("POST", "/api/workflows/\(id)/retry").status {
+            case 202: link.run = attempt.token.run
+            // It is still running, or has completed: its end decides.
+            case 409 where outcome == nil: break
+            default:
+                link = fresh
+                link.workflow = try await submit(attempt, link)
+            }
+        } else if let outcome {
+            let cause = outcome.failure.map { ": \($0.message)" } ?? ""
+            throw HandlerError(
+                type: "workflow_failed", message: "workflow \(id) is \(outcome.end.name)\(cause)", isRetryable: false)
+        }
+        throw AttemptWaits(Suspension(tasks: [link.workflow ?? id], checkpoint: try link.bytes))
+    }
+
+    /// Saves the link first, so that a later run finds the workflow even if this attempt ends right after submitting it.
+    private func submit(_ attempt: TaskAttempt, _ link: Link) async throws -> TaskID {
+        try await attempt.save(try link.bytes)
+        var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowKey(of: attempt.id, run: link.keyRun)]
         headers["traceparent"] = attempt.spec.labels["traceparent"]
-        let answer = try await ask("POST", "/api/workflows", attempt.payload, headers)
+        let answer = try await ask(
+            "POST", "/api/workflows", attempt.payload, headers, isInSaga: attempt.spec.saga != nil)
         let id = JSONPullParser.value(at: ["id"], in: answer).flatMap {
             TaskID(String(decoding: $0.dropFirst().dropLast(), as: UTF8.self))
         }
@@ -68,16 +117,25 @@ public final class NestedWorkflowHandler: TaskHandler {
         return json + "}}".utf8
     }
 
-    /// A cluster that changes costs no retry: the attempt waits, and the next one asks again.
     private func ask(
-        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:]
+        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
+        isInSaga: Bool = false
     ) async throws -> [UInt8] {
-        let answer = await api.withLock { $0 }?.answer(method, path, body, headers: headers) ?? (status: 503, body: [])
-        switch answer.status {
-        case 200, 202: return answer.body
-        case 503, 504: throw AttemptWaits(Suspension(delay: 1000))
-        default: throw Self.failure(answer.status, answer.body)
-        }
+        let answer = try await send(method, path, body, headers, isInSaga: isInSaga)
+        guard answer.status == 200 || answer.status == 202 else { throw Self.failure(answer.status, answer.body) }
+        return answer.body
+    }
+
+    /// A cluster that changes costs no retry: the attempt waits, and the next one sends the request again.
+    private func send(
+        _ method: String, _ path: String, _ body: [UInt8] = [], _ headers: [String: String] = [:],
+        isInSaga: Bool = false
+    ) async throws -> (status: Int, body: [UInt8]) {
+        let api = api.withLock { isInSaga ? $0?.inSaga : $0 }
+        guard let answer = await api?.answer(method, path, body, headers: headers), answer.status != 503,
+            answer.status != 504
+        else { throw AttemptWaits(Suspension(delay: 1000)) }
+        return answer
     }
 
     private static func failure(_ status: Int, _ body: [UInt8]) -> HandlerError {

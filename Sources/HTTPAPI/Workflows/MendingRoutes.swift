@@ -98,43 +98,6 @@ extension API {
         }
     }
 
-    /// A step of a workflow that has failed, or pauses, takes its workflow along.
-    ///
-    /// - Returns: nil: it is run again by itself, as any task. A doubt is an error: alone, the step would miss what was undone.
-    func retryWithWorkflow(_ id: TaskID, _ payload: [UInt8]?) async throws(Problem) -> Response? {
-        guard confined == nil, let step = try await held(id), step.status.isFinal, step.status != .completed,
-            let part = step.spec.workflow, part.isStep, !step.spec.isOfMessage,
-            let root = try await held(part.workflow),
-            root.status == .failed || !root.status.isFinal && root.spec.plan?.pausesOnFailure == true
-        else { return nil }
-        switch await service.useNewWords() {
-        case nil: break
-        case .olderMember: return nil
-        case let refusal?: throw problem(of: refusal, taskType: "")
-        }
-        let payloads = payload.map { [NewPayload(ref: part.ref, payload: $0)] } ?? []
-        do throws(Untold) {
-            guard case .done = try await service.carryOut(.mend(payloads), for: root.id) else { return nil }
-        } catch {
-            switch error {
-            case .unknown, .archived, .expired: return nil
-            case .unavailable(let reason): throw Problem.unavailable(reason)
-            case .unconfirmed(let reason): throw Problem(.unconfirmed, reason, id: id)
-            }
-        }
-        guard case .found(let task) = await service.task(id, wait: nil) else { return json(TaskDocument(step)) }
-        return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
-    }
-
-    /// Nil: no ledger has it.
-    private func held(_ id: TaskID) async throws(Problem) -> TaskSnapshot? {
-        switch await service.task(id, wait: nil) {
-        case .found(let task): return task
-        case .archived, .unknown, .expired: return nil
-        case .unavailable(let reason): throw Problem.unavailable(reason)
-        }
-    }
-
     /// `GET /api/tasks/{id}/parents`
     func parents(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)

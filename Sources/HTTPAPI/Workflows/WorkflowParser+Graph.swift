@@ -67,7 +67,7 @@ extension WorkflowParser {
 
     private mutating func checkGroups() {
         let groups = Set(tasks.compactMap(\.group))
-        if groups.count > Limits.workflowGroups { report("/tasks", WorkflowDraft.groupRule) }
+        if groups.count > Limits.workflowGroups { report("/tasks", WorkflowDraft.sizeRule) }
         for task in tasks {
             if task.group != nil, task.compensation != nil {
                 report(

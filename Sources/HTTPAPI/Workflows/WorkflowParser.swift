@@ -55,6 +55,8 @@ struct WorkflowParser {
     private(set) var hasMore = false
     /// This part is the last one.
     private(set) var isLast = false
+    /// The step that adds these steps.
+    private(set) var addedBy: TaskID?
 
     /// Reads the body.
     ///
@@ -155,10 +157,15 @@ struct WorkflowParser {
         _ key: String, _ pointer: String, _ parser: inout JSONPullParser
     ) throws(JSONError) {
         var reader = FieldReader(parser, limit: APILimits.reportedErrors)
-        let isAllowed = isExtension ? key == "tasks" || key == "last" : key != "last"
+        let isForExtension = key == "last" || key == "added_by"
+        let isAllowed = isExtension ? key == "tasks" || isForExtension : !isForExtension
         switch isAllowed ? key : "" {
         case "more": hasMore = try reader.bool(pointer) ?? false
         case "last": isLast = try reader.bool(pointer) ?? false
+        case "added_by":
+            guard let text = try reader.string(pointer) else { break }
+            addedBy = TaskID(text)
+            if addedBy == nil { reader.report(pointer, "must be the id of a step, got \(quoted(text))") }
         case "name":
             name = try reader.string(pointer)
             if let name, !(1...Limits.metadataValueBytes).contains(name.utf8.count) {
@@ -192,7 +199,7 @@ struct WorkflowParser {
         default:
             try reader.parser.skipValue()
             if isExtension, Self.members.contains(key) {
-                reader.report(pointer, "a workflow that exists takes \"tasks\" and \"last\", nothing else")
+                reader.report(pointer, "a workflow that exists takes only \"tasks\", \"last\" and \"added_by\"")
             } else {
                 reader.reportUnknown(key, pointer, among: Self.members)
             }

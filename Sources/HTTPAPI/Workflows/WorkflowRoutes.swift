@@ -94,6 +94,7 @@ extension API {
         let key = try idempotencyKey(request)
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         var draft = try WorkflowParser.parse(request.body, now: clock(), key: key, settings: service.settings)
+        if isInSaga { for position in draft.steps.indices { draft.steps[position].spec.saga = .outerWorkflow } }
         TraceParent(of: request.headers)?.mark(&draft)
         caller?.mark(&draft)
         try await declareTypes(of: request)
@@ -155,9 +156,15 @@ extension API {
         var parser = try WorkflowParser(request.body, now: clock(), settings: service.settings, isExtension: true)
         let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.steps(parser.refs, of: id) }
         var draft = try parser.finish(request.body, known: known)
+        draft.isLastPart = parser.isLast
+        if let adder = parser.addedBy {
+            try await requireStep(adder, of: id)
+            for position in draft.steps.indices { draft.steps[position].spec.addedBy = adder }
+        }
         TraceParent(of: request.headers)?.mark(&draft)
         caller?.mark(&draft)
         try await declareTypes(of: request)
+        let over = Problem(.wrongState, "workflow \(id) is about to end, or has ended: it takes no more tasks", id: id)
         var all = known
         // Also if none is new: what is there may not be committed, and is once this is answered.
         switch try await ask(aboutWorkflow: id, gone: gone, { try await service.extend(id, with: draft) }) {
@@ -166,19 +173,33 @@ extension API {
             throw Problem.invalid("/tasks", "a task depends on tasks that do not exist; nothing was added")
         case .refused(let refusal, _): throw problem(of: refusal, taskType: "")
         case .unknownTaskTypes(let types, let nearest): throw unknownTypes(types, nearest)
-        case .over:
-            throw Problem(
-                .wrongState, "workflow \(id) is about to end, or has ended: it takes no more tasks", id: id)
+        case .over: throw over
         case .taken:
             throw Problem(.wrongState, "another task was given one of these refs just now: try again", id: id)
-        case .tooLarge: throw Problem.invalid("/tasks", "\(WorkflowDraft.groupRule); nothing was added")
+        case .tooLarge: throw Problem.invalid("/tasks", "\(WorkflowDraft.sizeRule); nothing was added")
         }
+        // An owner of Apus 1.2 leaves the step `(more)` open, and may have cancelled it since.
         if parser.isLast, let gate = known[TaskSpec.gateRef] {
-            _ = try await ask(aboutWorkflow: id, gone: gone) {
-                try await service.answer(gate, with: .value(Array("null".utf8)))
+            let outcome = try await ask(aboutWorkflow: id, gone: gone) {
+                do {
+                    return try await service.answer(gate, with: .value(Array("null".utf8)))
+                } catch Untold.expired {
+                    return .ended(.completed, isRecorded: false)
+                }
             }
+            guard case .ended(.completed, _) = outcome else { throw over }
         }
         return json(ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reserving: 128 * (all.count + 1))
+    }
+
+    private func requireStep(_ step: TaskID, of workflow: TaskID) async throws(Problem) {
+        switch await service.task(step, wait: nil) {
+        case .found(let task) where task.spec.workflow?.workflow == workflow && task.spec.workflow?.isStep == true:
+            break
+        case .unavailable(let reason): throw .unavailable(reason)
+        case .found, .archived, .unknown, .expired:
+            throw .invalid("/added_by", "\(step) is not a step of this workflow")
+        }
     }
 
     private func unknownTypes(_ types: [String], _ nearest: String?) -> Problem {

@@ -85,6 +85,8 @@ extension Schemas {
             "tasks": [
                 "type": "array", "maxItems": .integer(Int64(Limits.workflowTasks)), "items": reference("WorkflowTask"),
             ], "last": described(nullable(boolean), "It is the last part of a workflow that said \"more\"."),
+            "added_by": described(
+                nullable(uuid), "The step that adds these. If a retry runs it again, they are removed."),
         ],
     ]
 

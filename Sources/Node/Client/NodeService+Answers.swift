@@ -36,6 +36,7 @@ extension NodeService {
                     return .ended(record.status, isRecorded: record.finalToken == token)
                 }
                 if reply.decision == .early { return .early }
+                if reply.decision == .storageFull { return .storageFull }
                 mayHaveArrived = mayHaveArrived || reply.decision == .done || reply.decision == .unsettled
             case .failure(let error): mayHaveArrived = mayHaveArrived || error.mayHaveArrived
             }

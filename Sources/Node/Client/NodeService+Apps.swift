@@ -9,11 +9,11 @@ import ApusWire
 extension NodeService {
     func declare(_ draft: AppDraft, isTrial: Bool) async -> AppOutcome {
         let own = draft.types.map(\.name)
-        let known = Set(await taskTypes(for: Set(draft.schedules.map(\.task.type)).subtracting(own)) + own)
+        let known = Set(await taskTypes(for: Set(draft.schedules.flatMap(\.task.requiredTypes)).subtracting(own)) + own)
         var schedules: [ScheduleSettings] = []
         for schedule in draft.schedules {
-            let type = schedule.task.type
-            guard known.contains(type) || type == TaskSpec.backupType else {
+            if let type = schedule.task.requiredTypes.first(where: { !known.contains($0) && $0 != TaskSpec.backupType })
+            {
                 return .unknownTaskType(
                     type, schedule: schedule.name, nearest: nearestName(to: type, among: known.sorted()))
             }

@@ -10,7 +10,20 @@ import ApusWire
 extension NodeService {
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws(Untold) -> TaskChangeOutcome {
         if case .mend = wish, await useNewWords() != nil { throw .unavailable("not all members are known to read it") }
-        let owner = try await find(id, wait: .zero).get().owner ?? node.name
+        let task = try await find(id, wait: .zero).get()
+        let owner = task.owner ?? node.name
+        if let payloads = wish.newPayloads, let part = task.spec.workflow, part.isStep, !task.spec.isOfMessage,
+            task.status.isFinal, task.status != .completed
+        {
+            if let reason = await enableWorkflowRetries() { throw .unavailable(reason) }
+            // An owner of Apus 1.2 would run the step alone, so it is asked for the workflow first.
+            if await isOlder(owner, than: Limits.vocabularyOfRetryRules),
+                case .done = try await carryOut(
+                    .mend(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }), for: part.workflow)
+            {
+                return .done(try await find(id, wait: .zero).get())
+            }
+        }
         switch await node.call(.wish, TaskChangeRequest(task: id, wish: wish), at: owner, within: .seconds(5)) {
         case .success(let reply):
             let view = node.view
@@ -19,12 +32,14 @@ extension NodeService {
             }
             switch reply.decision {
             case .done where snapshot != nil || wish == .purge: return .done(wish == .purge ? nil : snapshot)
+            // The retry of its workflow has removed a step that an undone step had added.
+            case .done where task.spec.addedBy != nil && wish.newPayloads != nil: return .done(task)
             case .done, .unsettled:
                 throw .unavailable("\(owner) cannot tell yet: ask for the task, and try again if nothing has changed")
             // It was there a moment ago.
             case .unknown: throw .unavailable("it is changing owners: try again")
             case .running, .ended, .notEnded, .completed, .noLetter, .wouldExpire, .full, .inWorkflow, .needsNoAnswer,
-                .early, .beyondMending, .noSuchFailure:
+                .early, .beyondMending, .noSuchFailure, .compensated, .superseded, .storageFull:
                 return .refused(reply.decision, snapshot)
             }
         case .failure(let error) where error.mayHaveArrived:
@@ -35,6 +50,12 @@ extension NodeService {
     }
 
     func changeDeadLetters(_ sweep: DeadLetterChange) async -> DeadLetterChangeOutcome {
+        if !sweep.isPurge, (settings?.vocabulary ?? 0) < Limits.vocabularyOfWaits {
+            var workflows = TaskQuery()
+            (workflows.isOfWorkflows, workflows.limit) = (true, 1)
+            // If this fails, owners count the steps of workflows as left.
+            if await !tasks(workflows).tasks.isEmpty { _ = await enableWorkflowRetries() }
+        }
         let query = TaskQuery(
             statuses: [.failed], queue: sweep.queue, taskType: sweep.taskType, age: sweep.age, error: sweep.error)
         var request = DeadLetterChangeRequest(isPurge: sweep.isPurge, filter: ListRequest(query, limit: 0))
@@ -46,6 +67,7 @@ extension NodeService {
         var outcome = DeadLetterChangeOutcome(
             done: answers.reduce(0) { $0 + Int(clamping: $1.done) },
             left: answers.reduce(0) { $0 + Int(clamping: $1.left) }, missing: missing)
+        outcome.rejected = answers.reduce(0) { $0 + Int(clamping: $1.rejected) }
         outcome.retry = request.filter.retry.map { RetryID(number: $0, count: UInt32(clamping: outcome.done)) }
         return outcome
     }
@@ -302,6 +324,17 @@ extension NodeService {
     private func isServed(_ type: String) async -> Bool {
         if actors.slots.taskTypes.contains(type) { return true }
         return await workers().contains { $0.taskTypes.contains(type) }
+    }
+}
+
+extension TaskChange {
+    /// Nil unless this is a retry.
+    fileprivate var newPayloads: [NewPayload]? {
+        switch self {
+        case .retry: []
+        case .mend(let payloads): payloads
+        case .change, .purge, .answer: nil
+        }
     }
 }
 

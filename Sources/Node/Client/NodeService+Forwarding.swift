@@ -23,6 +23,20 @@ extension NodeService {
     func forward(
         _ count: Int, isWhole: Bool, after refusal: SubmissionRefusal, _ make: (Range<Int>, [TaskID]) -> [TaskSpec]
     ) async -> [SubmissionOutcome] {
+        let deadline = node.now + Limits.ownerPatience
+        while true {
+            let outcomes = await forwardOnce(count, isWhole: isWhole, after: refusal, make)
+            // While a node hands its ledgers over, the others may be between two views for a moment.
+            guard case .refused(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
+                await actors.queue.isHandingOver
+            else { return outcomes }
+            await sleep(Limits.ownerPause)
+        }
+    }
+
+    private func forwardOnce(
+        _ count: Int, isWhole: Bool, after refusal: SubmissionRefusal, _ make: (Range<Int>, [TaskID]) -> [TaskSpec]
+    ) async -> [SubmissionOutcome] {
         var refusal = refusal
         var outcomes: [SubmissionOutcome] = []
         var tries = 0

@@ -159,7 +159,8 @@ extension NodeService {
         guard item.isLost, case .refused(let refusal) = outcome else { return outcome }
         switch refusal {
         case .keyConflict, .keyPending, .unconfirmed: return outcome
-        case .full, .keysFull, .queueFull, .diskFull, .unavailable, .unknownTaskType, .unknownParents,
+        case .full, .keysFull, .queueFull, .diskFull, .unavailable, .unknownTaskType, .unknownNestedType,
+            .unknownParents,
             .callbackUnsigned, .late, .olderMember:
             guard item.spec.idempotency == nil, let id = item.sent?.ids.first else { return .refused(.keyPending) }
             return .refused(.unconfirmed(id))

@@ -36,8 +36,14 @@ extension NodeService {
         var misses = 0
         while true {
             let wanted = max(0, request.limit - held.count)
-            let (tasks, stopped) = await visitOwners(
+            var (tasks, stopped) = await visitOwners(
                 request, held, wanted: wanted, isNews: isNews, isAll: isAll, isExpecting: misses > 0)
+            // A longer poll is woken by the owners, so it can start from cached offers.
+            if misses == 0, tasks.count < wanted, request.wait < Limits.interestRenewal,
+                tasks.isEmpty || request.wait == .zero
+            {
+                tasks += await visitOwnersWithFreshOffers(request, wanted: wanted - tasks.count)
+            }
             guard !Task.isCancelled else { return await lose(visitor, held, tasks, request) }
             if request.holding != nil {
                 await actors.desk.remember(visitor, held + tasks.map(\.lease), isRenewed: isNews)

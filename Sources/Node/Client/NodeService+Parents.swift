@@ -68,7 +68,7 @@ extension NodeService {
     }
 
     private func lookEverywhere(for id: TaskID) async -> ParentLook {
-        switch await find(id, wait: .zero) {
+        switch await find(id, wait: .zero, needsCurrentRun: true) {
         case .found(let task):
             ParentOutcome(task.status, result: task.anyResult, failure: task.failure).map { .ended($0) } ?? .open
         case .archived(let document):

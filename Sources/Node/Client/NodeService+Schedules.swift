@@ -7,9 +7,12 @@ import ApusViews
 /// Schedules: made and changed as settings of the cluster, with what their homes know of them.
 extension NodeService {
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
-        let known = await taskTypes(for: [draft.task.type])
+        let known = await taskTypes(for: Set(draft.task.requiredTypes))
         guard known.contains(draft.task.type) || draft.task.type == TaskSpec.backupType else {
             return .unknownTaskType(nearest: nearestName(to: draft.task.type, among: known))
+        }
+        if let type = draft.task.requiredTypes.dropFirst().first(where: { !known.contains($0) }) {
+            return .unknownNestedType(type, nearest: nearestName(to: type, among: known))
         }
         guard draft.task.callbackURL == nil || signsCallbacks else { return .callbackUnsigned }
         let schedule: ScheduleSettings

@@ -57,6 +57,19 @@ extension NodeService {
         return isRaised ? nil : .unavailable("the members have not agreed yet that all of them can read it: try again")
     }
 
+    /// Makes sure that every owner may write the entries of a workflow's retry.
+    ///
+    /// - Returns: why that is not possible now.
+    func enableWorkflowRetries() async -> String? {
+        guard (settings?.vocabulary ?? 0) < Limits.vocabularyOfWaits else { return nil }
+        switch await useNewWords() {
+        case nil: if let view = node.view, await isInForce(view) { return nil }
+        case .olderMember(let name)?: return "\(name) runs a version that cannot retry workflows: upgrade it"
+        case .some: break
+        }
+        return "not all nodes have confirmed that they can retry workflows: try again"
+    }
+
     /// Waits until nobody goes by an earlier view.
     private func isInForce(_ view: View) async -> Bool {
         let began = node.now

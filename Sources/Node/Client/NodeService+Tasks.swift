@@ -43,7 +43,9 @@ extension NodeService {
         }
     }
 
-    func find(_ id: TaskID, wait: Duration) async -> TaskLookup {
+    /// - Parameter needsCurrentRun: the registry may hold the failure of an earlier run. If this is true, such a document counts
+    ///   only when every node that could own a later run has answered.
+    func find(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
         let view = node.view
         var asked: Set<NodeName> = []
         var problems: [NodeName: String] = [:]
@@ -75,15 +77,19 @@ extension NodeService {
         for name in others.subtracting(asked).sorted() {
             if let found = await ask(name, wait: .zero) { return .found(found) }
         }
-        return await archived(id, view, problems, isForgotten: isForgotten)
+        return await archived(
+            id, view, problems, isForgotten: isForgotten, needsCurrentRun: needsCurrentRun && !isForgotten)
     }
 
     /// No ledger that can be asked has it.
     private func archived(
-        _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isForgotten: Bool
+        _ id: TaskID, _ view: View?, _ problems: [NodeName: String], isForgotten: Bool, needsCurrentRun: Bool = false
     ) async -> TaskLookup {
+        var answer = TaskLookup.unknown
         switch await actors.registry.read(id) {
-        case .success(let document?): return .archived(document)
+        case .success(let document?):
+            answer = .archived(document)
+            guard needsCurrentRun, ArchivedTask(document)?.status != .completed else { return answer }
         // The one that had it has said that there is nothing left.
         case .success(nil) where isForgotten: return .expired
         case .success(nil): break
@@ -91,6 +97,10 @@ extension NodeService {
         }
         // Only who is up to date may say that there is no such task.
         if let reason = await actors.queue.ignorance { return .unavailable(reason) }
+        if await actors.queue.mayBeRecovered(id) {
+            return .unavailable(
+                "the ledger of task \(id) was just given up, and a node may still return a copy of it: try again")
+        }
         let away = (view?.ledgers ?? []).filter { !isAvailable($0, view) }
         if !away.isEmpty {
             let ledgers = away.map { ledger in
@@ -102,7 +112,7 @@ extension NodeService {
             )
         }
         return problems.isEmpty
-            ? .unknown : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
+            ? answer : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
     }
 
     /// Finds a task, and asks its owner about it.

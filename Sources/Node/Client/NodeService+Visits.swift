@@ -87,6 +87,32 @@ extension NodeService {
         return (round.tasks, round.stopped)
     }
 
+    /// Asks every owner for its ready tasks now, bypassing the cached offers, so that a poll sees each task that was accepted or
+    /// released before it started.
+    func visitOwnersWithFreshOffers(_ request: LeaseRequest, wanted: Int) async -> [LeasedTask] {
+        guard let view = node.view else { return [] }
+        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
+        let question = WorkerVisit(
+            worker: node.name, silence: 0, taskTypes: interest.types, queues: interest.queues, offers: 1)
+        let best = await together(Set(view.ledgers.map(\.primary.name)).sorted()) { [self] owner in
+            let answer = await node.call(
+                .visit, question, at: owner, within: Limits.freshOfferTimeout + node.distances.allowance(to: owner))
+            return node.value(of: answer, at: .question, "a worker gets no tasks of \(owner) now")?.offers?.tasks.first
+                .map {
+                    (owner: owner, offer: $0)
+                }
+        }.compactMap(\.self).sorted {
+            ($1.offer.priority, $0.offer.enqueuedAt) < ($0.offer.priority, $1.offer.enqueuedAt)
+        }
+        var round = Round(request, [], isAll: false, view)
+        for (owner, _) in best where round.tasks.count < wanted {
+            let portion = OfferBook.Portion(
+                owner: owner, wanted: wanted - round.tasks.count, offers: Limits.offers.lowerBound)
+            await visit([portion], for: interest, [], &round)
+        }
+        return round.tasks
+    }
+
     func visit(
         _ portions: [OfferBook.Portion], for interest: OfferInterest, _ news: Set<NodeName>, _ round: inout Round
     ) async {
@@ -121,4 +147,6 @@ extension NodeService {
 extension Limits {
     /// How often owners are visited for one answer to a worker.
     static let visitRounds = 8
+    /// How long a short poll waits for an owner's offers.
+    static let freshOfferTimeout = Duration.milliseconds(500)
 }

@@ -28,7 +28,7 @@ extension NodeService {
         case .failure(.queueFull(let queue, _)): reason = queueFull(queue)
         case .failure(.diskFull):
             reason = .diskFull([FullDisk(node: node.name, folder: node.configuration.dataDirectory)])
-        case .failure(.notAnOwner): reason = .unavailable(await unreadiness() ?? "the cluster is changing: try again")
+        case .failure(.notAnOwner): reason = await notAnOwner()
         }
         let outcomes = await forward(workflow.steps.count + 1, isWhole: true, after: reason) { workflow.specs(ids: $1) }
         var accepted: [AcceptedTask] = []
@@ -59,11 +59,14 @@ extension NodeService {
         case .unavailable(let reason): throw .unavailable(reason)
         }
         let view = node.view
-        guard let ledger = view?.ledgers.first(where: { TaskID.tag(of: $0.id) == id.ledgerTag })?.id else {
+        let ledgers = view?.ledgers.filter { $0.primary.name == owner } ?? []
+        // A restored or adopted workflow is not in the ledger that its id names.
+        guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
             throw .unavailable("the workflow's ledger is changing owners: try again")
         }
         let ids = await actors.queue.idsFor(ledger, count: more.steps.count)
-        let request = ExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
+        var request = ExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
+        request.isLastPart = more.isLastPart
         switch await node.call(.extend, request, at: owner, within: .seconds(5)) {
         case .success(.done): return .accepted(ids)
         case .success(.unknown): throw .unavailable("it is changing owners: try again")
@@ -108,16 +111,17 @@ extension NodeService {
     func parents(of task: TaskID, after cursor: TaskID?) async throws(Untold) -> ParentPage {
         let snapshot = try await find(task, wait: .zero).get()
         guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
-            await !isTooOldForPages(snapshot.owner)
+            await !isOlder(snapshot.owner, than: Limits.vocabularyOfWaits)
         else {
             let own = zip(snapshot.spec.dependencies.parents, snapshot.parents)
             return ParentPage(parents: own.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
         }
         let (page, _, _) = try await ownersWord(on: root) { workflow, owner -> ParentPage?? in
-            guard !workflow.status.isFinal else { return .some(nil) }
+
             let question = ParentPageRequest(task: task, cursor: cursor)
             let answer = await node.call(.pagedParents, question, at: owner, within: .seconds(2))
             let told: ParentPage?? = node.value(of: answer, at: .question, "the owner of a workflow is asked again")
+            if case .some(nil) = told, workflow.status.isFinal { return .some(nil) }
             guard case .some(.some(let page)) = told else { return nil }
             return .some(page)
         }
@@ -125,12 +129,12 @@ extension NodeService {
         return page
     }
 
-    /// An owner of Apus 1.1 tells a callback of 100 steps, as it always has.
-    private func isTooOldForPages(_ owner: NodeName?) async -> Bool {
-        guard let owner, owner != node.name, (settings?.vocabulary ?? 0) < Limits.vocabularyOfWaits,
+    /// Whether a node reports a lower vocabulary, and so lacks the behavior of that level.
+    func isOlder(_ owner: NodeName?, than vocabulary: UInt64) async -> Bool {
+        guard let owner, owner != node.name, (settings?.vocabulary ?? 0) < vocabulary,
             case .success(let status) = await node.call(.status, (), at: owner, within: .seconds(2))
         else { return false }
-        return status.vocabulary < Limits.vocabularyOfWaits
+        return status.vocabulary < vocabulary
     }
 
     private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
@@ -147,19 +151,19 @@ extension NodeService {
     func workflowAccess(of assignment: Assignment) -> WorkflowAccess? {
         guard let part = assignment.spec.workflow, part.isStep else { return nil }
         return WorkflowAccess(id: part.workflow, ref: part.ref) { [self] (tasks) throws(HandlerError) in
-            try await add(tasks, to: part.workflow, like: assignment.spec)
+            try await add(tasks, to: part.workflow, by: assignment)
         }
     }
 
     private func add(
-        _ tasks: [ChildTask], to workflow: TaskID, like spec: TaskSpec
+        _ tasks: [ChildTask], to workflow: TaskID, by adder: Assignment
     ) async throws(HandlerError) -> [TaskID] {
         // Somebody else may add to it at the same time, or it may get another owner, who does not know all that the one before
         // has told: then what is there is looked at once more.
         for _ in 0..<4 {
             let known = try await refs(tasks, of: workflow)
             let missing = tasks.filter { isMissing($0, known) }
-            let steps = missing.map { step(of: $0, among: tasks, missing, known, like: spec) }
+            let steps = missing.map { step(of: $0, among: tasks, missing, known, by: adder) }
             let draft = WorkflowDraft(steps: steps)
             if let excess = draft.excess {
                 throw HandlerError(type: "added_tasks_refused", message: excess, isRetryable: false)
@@ -180,7 +184,7 @@ extension NodeService {
                 throw HandlerError(
                     type: "workflow_full",
                     message:
-                        "there is no room for \(missing.count) more tasks in workflow \(workflow), or at its owner",
+                        "the node that owns workflow \(workflow) cannot take \(missing.count) more tasks now",
                     isRetryable: true)
             case .refused(let refusal, _): throw Self.unavailable("\(refusal)")
             case .unknownTaskTypes(let types, let nearest):
@@ -190,7 +194,7 @@ extension NodeService {
                         + (nearest.map { ", did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
             case .over: throw Self.over(workflow)
             case .tooLarge:
-                throw HandlerError(type: "added_tasks_refused", message: WorkflowDraft.groupRule, isRetryable: false)
+                throw HandlerError(type: "added_tasks_refused", message: WorkflowDraft.sizeRule, isRetryable: false)
             }
         }
         throw Self.unavailable("others add tasks to workflow \(workflow) all the time")
@@ -202,12 +206,14 @@ extension NodeService {
 
     private func step(
         of task: ChildTask, among all: [ChildTask], _ missing: [ChildTask], _ known: [String: TaskID],
-        like spec: TaskSpec
+        by adder: Assignment
     ) -> WorkflowDraft.Step {
+        let spec = adder.spec
         var own = TaskSpec(
             type: task.taskType, payload: task.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL)
         own.fairnessKey = spec.fairnessKey
+        own.addedBy = adder.id
         own.group = task.group
         own.join = task.afterGroup.map { TaskSpec.Join(group: $0, onFailure: .fail) }
         let parents = task.dependsOn.map { all[$0].ref }

@@ -26,12 +26,14 @@ final class NodeService: ClusterService {
             return merged(refused, others, isFirst: specs.map(\.needsNewWords))
         }
         var specs = specs
-        let wanted = Set(specs.map(\.type))
+        let required = specs.map(\.requiredTypes)
+        let wanted = Set(required.joined())
         let known = await taskTypes(for: wanted)
         let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
         let nearest = Dictionary(uniqueKeysWithValues: unknown)
-        let objections = specs.map { spec -> SubmissionRefusal? in
+        let objections = zip(specs, required).map { spec, types -> SubmissionRefusal? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
+            for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
             // Nobody is told of anything without a signature.
             return spec.callbackURL != nil && !signsCallbacks ? .callbackUnsigned : nil
         }
@@ -73,10 +75,11 @@ final class NodeService: ClusterService {
             return await forward(
                 specs, after: .diskFull([FullDisk(node: node.name, folder: node.configuration.dataDirectory)]))
         case .failure(.notAnOwner):
-            return await forward(
-                specs, after: .unavailable(await unreadiness() ?? "the cluster is changing: try again"))
+            return await forward(specs, after: await notAnOwner())
         }
     }
+
+    func notAnOwner() async -> SubmissionRefusal { .unavailable(await actors.queue.whyNotAccepting) }
 
     /// The first of them here, as many as there is room for, and the others elsewhere.
     private func submitWhatFits(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
@@ -114,6 +117,8 @@ final class NodeService: ClusterService {
     func isLive() async -> Bool { node.now - node.lastTurn() < .seconds(1) }
 
     func unreadiness() async -> String? { await actors.queue.unreadiness }
+
+    func replicaShortage() async -> String? { await actors.queue.replicaShortage }
 
     func drain(leave: Bool) async {
         await actors.queue.drain()

@@ -50,7 +50,9 @@ final class NodeMeters: Sendable {
         case .queueFull: reason = .queueFull
         case .diskFull: reason = .diskFull
         case .unavailable, .keyPending: reason = .unavailable
-        case .unknownTaskType, .unknownParents, .keyConflict, .late, .callbackUnsigned, .olderMember: reason = .invalid
+        case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .callbackUnsigned,
+            .olderMember:
+            reason = .invalid
         // They may have been accepted.
         case .unconfirmed: return
         }

@@ -103,8 +103,8 @@ struct TaskMeter: Sendable {
                 case .acceptedTogether(let acceptances): for acceptance in acceptances { accepted(acceptance) }
                 case .leased(let id, let lease):
                     if lease.isStarted, let record = task(id) { started(record, lease.token, at: now) }
-                case .started(let id, let token, _):
-                    if let record = task(id) { started(record, token, at: now) }
+                case .started(let id, let token, _, let silence):
+                    if silence == nil, let record = task(id) { started(record, token, at: now) }
                 case .completed(let id, let token, _, _, let end):
                     guard let record = task(id) else { continue }
                     if !record.spec.isWait { attemptEnded(record, token, .completed, at: end) }

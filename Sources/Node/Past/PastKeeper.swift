@@ -102,7 +102,7 @@ final class PastKeeper: @unchecked Sendable {
         case .completed(let id, _, _, _, _), .failed(let id, _, _, _, _), .cancelled(let id, _), .expired(let id, _),
             .dependencyEnded(let id, _, _, _):
             if let line = task(id).flatMap(EndedTask.init) { lines.add(line) }
-        case .retried(let id, let run, _, _): lines.hidden.entries.append(.init(id, upTo: max(run, 1) - 1))
+        case .retried(let id, let run, _, _, _): lines.hidden.entries.append(.init(id, upTo: max(run, 1) - 1))
         case .forgotten(let id) where isPurging: lines.hidden.entries.append(.init(id))
         default: break
         }

@@ -8,7 +8,7 @@ import ApusWire
 extension OwnedQueue {
     /// `reply` once the decisions are committed; nil if they may be, and this node cannot tell.
     func decide(_ request: KeyedRequest, _ reply: @escaping @Sendable (KeyedReply?) -> Void) {
-        guard !isDraining, !owner.isPaused else { return reply(.unavailable) }
+        guard !isDraining, !owner.isPaused, hasMinimumCopies(request.home) else { return reply(.unavailable) }
         guard !node.ledgers.isFull else { return reply(.diskFull(folder: node.configuration.dataDirectory)) }
         let retryAfter = UInt32(clamping: owner.retryAfter(request.specs))
         guard !node.ledgers.isCongested else {
@@ -20,7 +20,7 @@ extension OwnedQueue {
             let decisions = try owner.submit(
                 request.specs, ids: request.ids, isAgain: request.isAgain, home: request.home, request: number,
                 at: node.now)
-            whenCommitted(number) { isCommitted in
+            whenReplicated(number, in: request.home) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.holders(of: request.home)) : nil)
             }
             turn()

@@ -16,6 +16,26 @@ extension OwnedQueue {
         }
     }
 
+    /// Finds the tasks that now represent the signals of retried tasks.
+    func resolveSignals() {
+        guard owner.hasSignalLookups, case let lookups = owner.takeSignalLookups(at: node.now), !lookups.isEmpty else {
+            return
+        }
+        let service = NodeService(node)
+        Task.detached(executorPreference: node.handlerExecutor) { [self] in
+            let tasks = await service.signalTasks(lookups.flatMap(\.signals)).map { outcome -> TaskID? in
+                if case .accepted(let task) = outcome { task.id } else { nil }
+            }
+            if tasks.contains(nil) { await service.sleep(Limits.unknownInterval) }
+            node.scheduler.execute {
+                self.onLoop {
+                    $0.owner.finish(lookups, tasks: tasks)
+                    $0.turn()
+                }
+            }
+        }
+    }
+
     private func learned(_ found: [(parent: TaskID, look: ParentLook)]) {
         for (parent, look) in found {
             switch look {
@@ -37,6 +57,7 @@ extension OwnedQueue {
         return parents.map { id in
             guard let record = owner.task(id) else { return .unknown }
             guard mayVouch, owner.isTellable(record), var outcome = record.outcome else {
+                owner.noteWanted(id)
                 if asker != node.name, let ledger = owner.ledger(of: id) { watchers.note(asker, of: id, in: ledger) }
                 return .open
             }

@@ -22,7 +22,7 @@ extension OwnedQueue {
     func accept(
         _ specs: [TaskSpec], ids: [TaskID]?, _ done: @escaping (Result<[AcceptedTask], OwnerRefusal>) -> Void
     ) {
-        guard !isDraining, !owner.isPaused else { return done(.failure(.notAnOwner)) }
+        guard !isDraining, !owner.isPaused, hasMinimumCopies(owner.home) else { return done(.failure(.notAnOwner)) }
         // What room there is belongs to the outcomes of what runs.
         guard !node.ledgers.isFull else { return done(.failure(.diskFull)) }
         guard !node.ledgers.isCongested else {
@@ -38,7 +38,7 @@ extension OwnedQueue {
             let request = commits.newRequest()
             let ids = try owner.submit(
                 specs, ids: ids, request: request, at: node.now, microseconds: node.scheduler.microsecondsSince1970)
-            whenCommitted(request) { isCommitted in
+            whenReplicated(request, in: owner.home) { isCommitted in
                 done(isCommitted ? .success(self.describe(ids)) : .failure(.unconfirmed(ids)))
             }
             turn()
@@ -77,7 +77,7 @@ extension OwnedQueue {
             return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
         }
         guard batch.specs.isEmpty else { return batches.prepend(batch) }
-        whenCommitted(request) { [batch] isCommitted in
+        whenReplicated(request, in: batch.home) { [batch] isCommitted in
             guard isCommitted else { return batch.done(.failure(.unconfirmed(batch.accepted))) }
             self.tell(batch, Receipts())
         }
@@ -144,10 +144,12 @@ extension OwnedQueue {
     func lookup(_ id: TaskID, wait limit: Duration, _ reply: @escaping @Sendable (LookupReply) -> Void) {
         guard let record = owner.task(id) else {
             if mayVouch, owner.hasForgotten(id) { return reply(.forgotten) }
+            if node.replicas.isReturning(id) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesItsView ? view?.number ?? 0 : 0))
         }
         // A node that was stopped or cut off may have been replaced, and others may have told a later state.
         guard mayVouch else { return reply(.unsettled) }
+        if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: wallClock) { return reply(.forgotten) }
         let isEnding = !owner.isTellable(record)
         guard isEnding || !record.status.isFinal && limit > .zero else {
             return reply(.found(owner.withProgress(record)))

@@ -43,9 +43,10 @@ extension OwnedQueue {
         }
         let covered = covered(since: tally.terms)
         tally.done = { [sweep] isCommitted in
-            reply(
-                DeadLetterChangeReply(
-                    done: UInt64(sweep.done), left: UInt64(sweep.left), isCommitted: isCommitted, covered: covered))
+            var result = DeadLetterChangeReply(
+                done: UInt64(sweep.done), left: UInt64(sweep.left), isCommitted: isCommitted, covered: covered)
+            result.rejected = UInt64(sweep.rejected)
+            reply(result)
         }
         tally.finish()
     }

@@ -35,6 +35,7 @@ extension OwnedQueue {
         if owner.isPassing { owner.pass(at: node.now) }
         askParents()
         advanceWorkflows()
+        resolveSignals()
         if owner.owesCallbacks { owner.callBack(at: node.now) }
         owner.slotsFree(slots.onLoop { $0.freeSlots })
         claimCredits(for: room)
@@ -83,7 +84,7 @@ extension OwnedQueue {
 
     var hasMoreToDecide: Bool {
         owner.hasQuestions(at: node.now) || owner.hasStirredWorkflows || owner.owesCallbacks || !batches.isEmpty
-            || owner.isPassing || owner.hasMoreToCopy
+            || owner.hasSignalLookups || owner.isPassing || owner.hasMoreToCopy
     }
 
     /// The disk and the backups work at the same time.

@@ -13,14 +13,16 @@ extension OwnedQueue {
         let tasks = owner.lease(
             for: visit, as: holder, at: desk.name, bytes: Limits.leasedBytes, now: node.now, timestamp: node.timestamp)
         turn()
-        guard !tasks.isEmpty else {
+        let extended = owner.ledgersWithUncommittedExtensions(of: visit.held)
+        guard !tasks.isEmpty || !extended.isEmpty else {
             return reply(WorkerGrant(holder: holder, assignments: [], stopped: stopped, offers: offers(for: visit)))
         }
-        let ledgers = Set(tasks.map(\.ledger)).sorted()
+        let ledgers = extended.union(tasks.map(\.ledger)).sorted()
         let gathering = Gathering(Set<LedgerID>(), of: ledgers.count) { [self] committed in
             let lost = tasks.filter { !committed.contains($0.ledger) }
             if !lost.isEmpty { onLoop { $0.takeBack(lost) } }
             let given = tasks.filter { committed.contains($0.ledger) }
+            if given.isEmpty, !extended.isSubset(of: committed) { return reply(nil) }
             let offers = onLoop {
                 $0.takeovers.began(given.lazy.map(\.ledger), at: $0.node.timestamp)
                 return $0.offers(for: visit, given: given.count)

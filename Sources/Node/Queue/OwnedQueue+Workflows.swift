@@ -13,7 +13,8 @@ extension OwnedQueue {
             at: node.now, timestamp: node.timestamp, microseconds: node.scheduler.microsecondsSince1970)
     }
 
-    /// A task has ended while it waited for the workflow that it has started. A new owner hears of that end again, and asks again.
+    /// Cancels the workflow that an ended task was waiting for. A nested workflow normally notices that end itself; this covers
+    /// an owner of Apus 1.2, and a workflow that a client has retried directly.
     func cancelWorkflow(of task: TaskRecord) {
         guard let inner = task.awaited.last, inner.isOpen else { return }
         let service = NodeService(node)
@@ -89,7 +90,8 @@ extension OwnedQueue {
         guard mayVouch, !isDraining else { return reply(.unknown) }
         let number = commits.newRequest()
         let decision = owner.extendWorkflow(
-            wanted.workflow, wanted.specs, ids: wanted.ids, request: number, at: node.now)
+            wanted.workflow, wanted.specs, ids: wanted.ids, isLastPart: wanted.isLastPart, request: number,
+            at: node.now, timestamp: node.timestamp)
         guard decision == .done else { return reply(decision) }
         whenCommitted(number) { reply($0 ? .done : nil) }
         turn()

@@ -74,6 +74,12 @@ actor OwnedQueue {
     var toldLoad: LoadDigest?
     let ownTypes: Set<String>
     private var settledClock = SettledClock()
+    /// The wall clock, ignoring jumps that have not lasted: the time by which data is deleted.
+    var wallClock: Timestamp { settledClock.timestamp(node.timestamp, boottime: node.scheduler.boottime) }
+    /// Until then, submissions wait for the first replicas of this node's ledger. Nil once it has had them.
+    var startupDeadline: Instant?
+    /// Ledgers that a view has just given up, and until when a copy of each is expected to turn up.
+    var recentLosses: [LedgerID: Instant] = [:]  // Bound: `Limits.lostLedgers`.
     /// For leases of workers.
     var secrets: SeededGenerator
 
@@ -98,7 +104,10 @@ actor OwnedQueue {
         owner.isPaused = true
     }
 
-    func start() { lookAfter() }
+    func start() {
+        startupDeadline = node.now + Limits.startupReplicationWindow
+        lookAfter()
+    }
 
     func stop() {
         writeDown()
@@ -132,10 +141,15 @@ actor OwnedQueue {
         }
         logConcerns()
         commits.giveUp(at: node.now)
-        let wallClock = settledClock.timestamp(node.timestamp, boottime: node.scheduler.boottime)
+        endStartupIfReplicated()
+        let wallClock = wallClock
         owner.boundLetters(wallClock: wallClock)
         owner.measureDrain(at: node.now)
         owner.dropExpiredOutcomes(wallClock: wallClock)
+        let canHearAll =
+            mayVouch
+            && view?.ledgers.allSatisfy { $0.primary.name == node.name || node.isLinked($0.primary.name) } == true
+        owner.expireUnwantedSignals(canHearAllOwners: canHearAll, at: node.now, timestamp: node.timestamp)
         tellLoad()
         turn()
         setUpkeep()
@@ -156,6 +170,7 @@ actor OwnedQueue {
     private var isAtRest: Bool {
         commits.isEmpty && effects.isEmpty && !isDraining && owner.isAtRest { node.isLinked($0) }
             && !node.colleagues.slots.onLoop { $0.isBusy }
+            && !owner.hasExpiredOutcomes(by: node.timestamp + Limits.restingUpkeep)
     }
 
     /// Members that may hold a copy, those with the fewest first; and those of whom that is not sure now.
@@ -181,6 +196,8 @@ actor OwnedQueue {
         self.view = view
         heirs = Dictionary(uniqueKeysWithValues: view.successions.map { ($0.ledger, $0.heir) })
         noteLosses(view, after: previous)
+        rememberLosses(view, after: previous)
+        owner.mayRetryWorkflows = view.settings.vocabulary >= Limits.vocabularyOfWaits
         installSettings(of: view)
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let isListed = view.member(node.identity) != nil

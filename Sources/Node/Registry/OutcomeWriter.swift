@@ -113,9 +113,12 @@ final class OutcomeWriter: @unchecked Sendable {
 
     private func write(_ record: TaskRecord, _ result: TaskResult?, _ cluster: ClusterID) {
         let (id, token) = (record.id, record.resultToken)
+        // The lifetime counts from the task's end, also when the write is late or repeated after a failover.
+        let now = node.colleagues.queue.onLoop { $0.wallClock }
+        let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
         let stored = StoredResult(
             id: id, token: token, document: document(record, result, cluster),
-            ttl: .milliseconds(Int64(clamping: max(1, record.spec.resultTTL))))
+            ttl: .milliseconds(max(1, Int64(clamping: record.spec.resultTTL) - age)))
         node.registry.writeResult(stored) { [self] outcome in
             if case .success(.written) = outcome {
                 need.note(stored.document.count, for: stored.ttl, at: node.now)

@@ -23,6 +23,9 @@ struct HandlerAccess: ClusterAccess {
         }
         switch await NodeService(node).store(file, for: milliseconds) {
         case .kept(let id, _): return id
+        case .storageFull:
+            throw HandlerError(
+                type: "file_not_kept", message: "the capacity for signals and files is used up", isRetryable: true)
         case .refused(let refusal):
             throw HandlerError(type: "file_not_kept", message: "the file was not kept: \(refusal)", isRetryable: true)
         }

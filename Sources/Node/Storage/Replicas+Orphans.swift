@@ -24,6 +24,9 @@ extension Replicas {
         }
     }
 
+    /// Whether a copy that is being offered to other ledgers has the task.
+    func isReturning(_ task: TaskID) -> Bool { bequests.keys.contains { replicas[$0]?.copy.state[task] != nil } }
+
     private func isStranded(_ id: LedgerID, _ view: View) -> Bool {
         guard let copy = replicas[id]?.copy else { return false }
         guard let ledger = view.ledger(id) else {

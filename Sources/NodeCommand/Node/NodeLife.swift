@@ -20,6 +20,8 @@ struct NodeLife {
     /// How long a node that leaves waits for what runs and for its ledgers to be taken over. Below the 30 s after which `down`
     /// and most supervisors kill.
     private static let leavePatience = Duration.seconds(25)
+    /// The longest time for which a node that has handed everything over keeps its port open.
+    private static let loadBalancerDelay = Duration.seconds(4)
 
     func run() async throws {
         // A node whose clients cannot reach it would join for nothing.
@@ -31,7 +33,12 @@ struct NodeLife {
         // While it hands over what it owns HTTP still answers: it says that it drains.
         posting.cancel()
         if node.breakdown == nil {
-            await node.leave(within: Self.leavePatience)
+            let served = servers.first?.servedRequests
+            await node.leave(within: Self.leavePatience) {
+                await waitUntilClientsMoveOn(served: served)
+                // Peers accept forwarded submissions only from members, so the port closes first.
+                for server in servers { await server.shutdown() }
+            }
             await posting.value
         }
         if let reason = node.breakdown {
@@ -42,8 +49,20 @@ struct NodeLife {
             if format == .text { complain("\(node.name) stops: \(reason)") } else { StandardError.shared.finish() }
             _exit(1)
         }
-        for server in servers { await server.shutdown() }
         await node.stop()
+    }
+
+    /// A load balancer needs a few failed health checks to stop sending requests. One that reaches the port just as it closes
+    /// fails, and cannot be retried, so a node with traffic keeps forwarding until that traffic ends.
+    ///
+    /// - Parameter served: the number of requests when the node began to leave.
+    private func waitUntilClientsMoveOn(served: UInt64?) async {
+        var served = served
+        let deadline = ContinuousClock.now + Self.loadBalancerDelay
+        while servers.first?.servedRequests != served, ContinuousClock.now < deadline {
+            served = servers.first?.servedRequests
+            try? await Task.sleep(for: .milliseconds(300))  // Dropped: a cancelled wait only closes the port sooner.
+        }
     }
 
     /// The first SIGTERM or SIGINT makes the node leave in good order; the second ends the process at once, with the exit

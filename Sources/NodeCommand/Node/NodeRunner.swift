@@ -149,6 +149,7 @@ struct NodeRunner {
             onSplit: settings.onSplit)
         configuration.keys = settings.clusterKey?.keys
         configuration.isOpen = settings.isOpen
+        configuration.minCopies = settings.minCopies
         configuration.readOnlyHTTP = settings.readOnly
         configuration.alwaysRequiresTokens = settings.tokens == .required
         configuration.queues = settings.queues

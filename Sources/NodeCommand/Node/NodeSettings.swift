@@ -56,6 +56,7 @@ struct NodeSettings: Equatable, Sendable {
     var sync: SyncPolicy
     /// How many nodes hold each task: 1...5. Counts at the node that founds the cluster. 2
     var copies: Int
+    var minCopies: Int
     /// What this node does when no majority is left and all that are missing are proven to be gone. `survive`
     var onSplit: NodeConfiguration.SplitPolicy
     /// Open tasks that the node's own ledger takes before it answers 503: 1...100,000,000. 1,000,000
@@ -141,6 +142,7 @@ extension NodeSettings {
         sync = reader.sync()
         usesIOUring = !reader.isSaid(.ioUring) || reader.yesOrNo(.ioUring)
         copies = reader.number(.copies, standard: 2, in: Self.copiesRange)
+        minCopies = reader.number(.minCopies, standard: 1, in: 1...copies)
         onSplit = reader.word(.onSplit, standard: .survive)
         maxQueued = reader.number(.maxQueued, standard: 1_000_000, in: Self.maxQueuedRange)
         maxQueuedBytes = reader.number(.maxQueuedBytes, standard: 1 << 30, in: Self.maxQueuedBytesRange)
@@ -220,6 +222,7 @@ extension NodeSettings {
             case .sync: (setting, sync.setting)
             case .ioUring: (setting, usesIOUring ? "yes" : "no")
             case .copies: (setting, String(copies))
+            case .minCopies: (setting, String(minCopies))
             case .maxQueued: (setting, String(maxQueued))
             case .maxQueuedBytes: (setting, String(maxQueuedBytes))
             case .onSplit: (setting, onSplit.rawValue)

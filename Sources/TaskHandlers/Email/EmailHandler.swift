@@ -82,7 +82,7 @@ struct EmailHandler: TaskHandler {
                 throw HandlerError(
                     type: "no_mail_server",
                     message:
-                        "\(place): \(attempt.node) has no --smtp, and writes no secret into the outbox, which tasks can read",
+                        "\(place): \(attempt.node) has no --smtp, and writes no secret into the outbox, which is not encrypted",
                     isRetryable: true)
             }
             let writer = MessageWriter(payload: payload, task: attempt.id)

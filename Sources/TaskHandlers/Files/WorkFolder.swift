@@ -37,6 +37,10 @@ struct WorkFolder: Sendable {
     /// A regular file, to be read.
     func open(_ name: String, at place: String) throws -> Descriptor {
         let components = try Self.components(of: name, place)
+        // It holds the mails of all queues, which a token with patterns must not reach.
+        guard components.count == 1 || components[0] != "outbox" else {
+            throw HandlerError.invalidPayload("\(place) is \"\(name)\": tasks may not read the outbox")
+        }
         let parent = try openParent(components, at: place, creating: false)
         // Without O_NONBLOCK, opening a named pipe would wait for its writer.
         let flags = O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC

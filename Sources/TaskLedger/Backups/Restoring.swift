@@ -36,7 +36,7 @@ public enum RestoreDecision: Hashable, Sendable {
 /// | the backup has | it becomes |
 /// | --- | --- |
 /// | a task that ran | ready, without using a retry; cancelled, if that was asked for |
-/// | an open task that may start only once | failed as `interrupted`: it may have started since |
+/// | an open task that may start only once, and is due | failed as `interrupted`: it may have started since |
 /// | an open task whose key stands for another one | failed as `replaced`; a workflow is cancelled |
 /// | an open task with an ordering key | the last of its lane |
 /// | the opening of a workflow | a workflow that decides nothing until its closing has come, or it is cancelled |
@@ -127,6 +127,7 @@ extension TaskOwner {
                 root.isCancelRequested = root.isCancelRequested || opened.isCancelRequested || isReplaced
             }
             put(root, in: index)
+            if !root.status.isFinal { parents.add(blocked: root) }
             stirred.insert(id)
         }
     }
@@ -150,7 +151,8 @@ extension TaskOwner {
                 type: "replaced", message: "it comes from a backup, and its idempotency key stands for \(other) here",
                 isRetryable: false)
         }
-        guard task.spec.delivery == .atMostOnce else { return nil }
+        // A task whose start time is still ahead cannot have started since the backup.
+        guard task.spec.delivery == .atMostOnce, task.due.map({ $0 <= now }) ?? true else { return nil }
         return TaskFailure(
             type: "interrupted",
             message: "it comes from a backup, may have started since, and may be started only once", isRetryable: false)
@@ -191,7 +193,11 @@ extension TaskRecord {
     /// Who had its lease is not known here.
     fileprivate mutating func arrive(failing failure: TaskFailure?, at now: Timestamp) {
         progress = nil
-        guard !status.isFinal else { return }
+        guard !status.isFinal else {
+            // Its end must not cancel its nested workflow again while that is being restored.
+            if spec.type == TaskSpec.nestedType { awaited = awaited.filter { !$0.isOpen } }
+            return
+        }
         if let lease { apply(.interrupted(id, lease.token, isBlamed: false, at: now)) }
         if let failure {
             apply(.failed(id, Token(run: run, term: Term(0), attempt: attempts), failure, by: nil, at: now))

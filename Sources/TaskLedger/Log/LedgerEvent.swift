@@ -39,8 +39,9 @@ public enum LedgerEvent: Hashable, Sendable {
     indirect case restored(TaskRecord)
     /// An executor was given the task under a token. To a slot of the owner itself this is also the start.
     case leased(TaskID, Lease)
-    /// The executor began the attempt.
-    case started(TaskID, Token, at: Timestamp)
+    /// The executor began the attempt. With `silence`, a worker changed the duration of its lease to that many milliseconds;
+    /// earlier versions read this as a repeated start.
+    case started(TaskID, Token, at: Timestamp, silence: UInt32? = nil)
     /// The attempt leaves something for the next one, as JSON; empty: nothing any more.
     case saved(TaskID, Token, [UInt8])
     case completed(TaskID, Token, result: TaskResult, by: NodeName, at: Timestamp)
@@ -64,7 +65,7 @@ public enum LedgerEvent: Hashable, Sendable {
     /// Idempotency keys whose shards this ledger is to have, from the one that has them now.
     case bound([KeyBinding])
     /// A client wants a task that has ended run again. From then on it is enqueued at `enqueuedAt`.
-    case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp)
+    indirect case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming = RunTiming())
     /// The second task has ended, which the first waits for. May release the first, or end it: see `Dependencies`.
     case dependencyEnded(TaskID, TaskID, ParentOutcome, at: Timestamp)
     /// All at once: a workflow and its tasks, or more tasks of one; never empty.
@@ -91,11 +92,11 @@ public enum LedgerEvent: Hashable, Sendable {
         case .restored(let record): record.id
         case .acceptedTogether(let acceptances): acceptances.first?.id ?? TaskID(high: 0, low: 0)
         case .workflowFailing(let id, _, _), .workflowEnded(let id, _, _, _, _): id
-        case .leased(let id, _), .started(let id, _, _), .saved(let id, _, _), .completed(let id, _, _, _, _),
+        case .leased(let id, _), .started(let id, _, _, _), .saved(let id, _, _), .completed(let id, _, _, _, _),
             .failed(let id, _, _, _, _),
             .rescheduled(let id, _, _, _, _), .interrupted(let id, _, _, _), .cancelRequested(let id, _),
             .cancelled(let id, _), .expired(let id, _), .duplicateDiscarded(let id), .forgotten(let id),
-            .changed(let id, _, _, _), .retried(let id, _, _, _), .dependencyEnded(let id, _, _, _),
+            .changed(let id, _, _, _), .retried(let id, _, _, _, _), .dependencyEnded(let id, _, _, _),
             .resultMoved(let id, _, _), .calledBack(let id, _), .amended(let id, _), .suspended(let id, _, _, _, _),
             .released(let id, _):
             id

@@ -12,12 +12,16 @@ public struct LedgerState: Sendable {
     public private(set) var openCost = 0
     /// About how many bytes all tasks take.
     public private(set) var cost = 0
-    /// Tasks that have ended, but for dead letters, and about how many of the bytes are theirs.
+    /// Ended tasks other than dead letters and stored values, and their approximate size in bytes.
     public private(set) var outcomeCount = 0
     public private(set) var outcomeCost = 0
     /// Tasks that have failed for good, and about how many of the bytes are theirs.
     public private(set) var letterCount = 0
     public private(set) var letterCost = 0
+    /// What signals and files with a value occupy: in the ledger, and as files on disk.
+    private(set) var stored = (cost: 0, files: 0, fileBytes: 0)
+    /// How many tasks with a `replace` key ended without success, by lane.
+    private(set) var unsuccessfulReplacements: [String: Int] = [:]  // Bound: tasks.
     /// How many tasks of each queue are in each status, by the status's raw value.
     public private(set) var depth: [String: [Int]] = [:]  // Bound: queues with tasks.
     /// About how many bytes the open tasks of each queue take.
@@ -227,6 +231,10 @@ public struct LedgerState: Sendable {
             orders[shard, default: 0] += after?.isOrdered ?? false ? 1 : -1
             if orders[shard] == 0 { orders[shard] = nil }
         }
+        if let key = names.orderingKey, before?.isFailedReplacement ?? false != after?.isFailedReplacement ?? false {
+            let count = unsuccessfulReplacements[key, default: 0] + (after?.isFailedReplacement ?? false ? 1 : -1)
+            unsuccessfulReplacements[key] = count == 0 ? nil : count
+        }
         if before?.urgency != after?.urgency {
             if let mark = before?.urgency { urgent.remove(mark) }
             if let mark = after?.urgency { urgent.insert(mark) }
@@ -265,6 +273,10 @@ public struct LedgerState: Sendable {
         case .letter:
             letterCount += sign
             letterCost += sign * weight.cost
+        case .storedValue:
+            stored.cost += sign * weight.cost
+            stored.files += weight.fileBytes > 0 ? sign : 0
+            stored.fileBytes += sign * weight.fileBytes
         case .outcome:
             outcomeCount += sign
             outcomeCost += sign * weight.cost
@@ -321,6 +333,7 @@ private struct TaskWeight: Equatable {
     enum Kind {
         case open
         case letter
+        case storedValue
         case outcome
     }
 
@@ -335,16 +348,18 @@ private struct TaskWeight: Equatable {
     let fileBytes: Int
     let urgency: UrgentMark?
     let isRetrying: Bool
+    let isFailedReplacement: Bool
 
     init(_ record: borrowing TaskRecord) {
         status = record.status
-        kind = !status.isFinal ? .open : record.isLetter ? .letter : .outcome
+        kind = !status.isFinal ? .open : record.isLetter ? .letter : record.isStoredValue ? .storedValue : .outcome
         cost = record.cost
         waitingCost = kind == .open ? record.spec.cost : 0
         isOrdered = record.spec.orderingKey != nil && status != .completed
         fileBytes = record.result?.detached.map { max(1, Int($0.byteCount)) } ?? 0
         urgency = UrgentMark(record)
         isRetrying = record.isRetrying
+        isFailedReplacement = status.isFinal && status != .completed && record.spec.unique?.onRepeat == .replace
     }
 }
 

@@ -61,7 +61,7 @@ extension TaskOwner {
         let hasRested = leases.revoked[record.id].map { $0 <= now } ?? false
         let isLate = record.expires.map { $0 <= now } ?? false
         if isLate, record.status == .pending || record.status == .scheduled || record.status == .blocked {
-            self.record(.expired(record.id, at: timestamp), in: index, then: .ended(record.id))
+            terminate(record, as: .expired, in: index, timestamp)
         }
         // Only now: what rests was never counted as ready, so its end must not be taken for one that was.
         if hasRested { leases.revoked[record.id] = nil }

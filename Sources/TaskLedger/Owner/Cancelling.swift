@@ -29,18 +29,36 @@ extension TaskOwner {
         !record.status.isFinal && !record.isCancelRequested && !record.spec.isWorkflow
     }
 
+    enum Termination {
+        case cancelled
+        case expired
+    }
+
+    /// Ends a task without an outcome of its own. Every cancellation and expiry goes through here: by id, by filter, by a
+    /// schedule's `replace`, by a failing workflow, or by a deadline. Its consequences follow from the committed end.
+    mutating func terminate(_ task: TaskRecord, as reason: Termination, in index: Int, _ timestamp: Timestamp) {
+        let at = endTime(of: task, in: index, timestamp)
+        record(
+            reason == .expired ? .expired(task.id, at: at) : .cancelled(task.id, at: at), in: index,
+            then: .ended(task.id))
+    }
+
+    mutating func cancelWorkflow(_ root: TaskRecord, in index: Int, timestamp: Timestamp) {
+        if !root.isCancelRequested { record(.cancelRequested(root.id, at: timestamp), in: index) }
+        stirred.insert(root.id)
+    }
+
     /// Cancels an open task, or has it stopped.
     mutating func end(
         _ record: TaskRecord, in index: Int, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {
         let id = record.id
         if record.spec.isWorkflow {
-            if !record.isCancelRequested { self.record(.cancelRequested(id, at: timestamp), in: index) }
-            stirred.insert(id)
+            cancelWorkflow(record, in: index, timestamp: timestamp)
             return .requested
         }
         guard let lease = record.lease else {
-            self.record(.cancelled(id, at: timestamp), in: index, then: .ended(id))
+            terminate(record, as: .cancelled, in: index, timestamp)
             return .cancelled
         }
         if !record.isCancelRequested { self.record(.cancelRequested(id, at: timestamp), in: index) }

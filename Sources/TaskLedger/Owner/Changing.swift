@@ -46,6 +46,12 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case beyondMending
     /// A payload is for a step that the workflow does not have, or that has not failed.
     case noSuchFailure
+    /// Its workflow may have run compensations, and cannot be retried through this step.
+    case compensated
+    /// A newer task has taken its place: a later `replace` submission, signal or run of its workflow.
+    case superseded
+    /// The capacity for signals and files is used up.
+    case storageFull
 }
 
 /// Carrying out what clients want of tasks that do not run.
@@ -56,8 +62,7 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
 /// | retry | notEnded | notEnded | completed | `retried` | `retried` |
 /// | purge | notEnded | notEnded | noLetter | `forgotten` | noLetter |
 ///
-/// A new run starts from nothing: no attempts, no failures, no interruptions, no expiry; its place in the queue is that
-/// of a task that is submitted now. Tokens of it are above all of the runs before.
+/// `Retrying` has the further rules for a retry.
 extension TaskOwner {
     /// - Parameter request: `accepted(request)` follows once the decision is committed, if it is `done`.
     public mutating func carryOut(
@@ -66,56 +71,42 @@ extension TaskOwner {
         guard let index = index(of: id) else { return .unknown }
         reach(id, in: index)
         guard let record = ledgers[index].primary.state[id] else { return .unknown }
-        if let refusal = refusal(of: wish, for: record, in: index, at: now) { return refusal }
-        defer { whenTellable(.accepted(request: request), in: index) }
-        switch wish {
-        case .change(let priority, let delay): change(record, priority, delay, in: index, at: now, timestamp)
-        case .retry: retry(record, in: index, at: now, timestamp)
-        case .purge: forgetLetter(record, in: index)
-        case .answer(let answer, let token): take(answer, under: token, for: record, in: index, at: now, timestamp)
-        case .mend(let payloads): mend(record, with: payloads, in: index, at: now, timestamp)
-        }
-        return .done
+        guard isTellable(record), !record.owesCallback else { return .unsettled }
+        let decision =
+            switch wish {
+            case .change(let priority, let delay): change(record, priority, delay, in: index, at: now, timestamp)
+            case .retry where record.spec.isWorkflow: TaskChangeDecision.inWorkflow
+            case .retry: retry(record, with: [], in: index, at: now, timestamp)
+            case .mend(let payloads): retry(record, with: payloads, in: index, at: now, timestamp)
+            case .purge: purge(record, in: index)
+            case .answer(let answer, let token): take(answer, under: token, for: record, in: index, at: now, timestamp)
+            }
+        if decision == .done { whenTellable(.accepted(request: request), in: index) }
+        return decision
     }
 
-    private func refusal(
-        of wish: TaskChange, for record: TaskRecord, in index: Int, at now: Instant
-    ) -> TaskChangeDecision? {
-        guard isTellable(record), !record.owesCallback else { return .unsettled }
-        switch wish {
-        case .answer(_, let token): return refusal(ofAnswerUnder: token, for: record, in: index)
-        case .mend(let payloads) where record.spec.isWorkflow: return refusal(toMend: record, payloads, in: index)
-        case .mend: return refusal(of: .retry, for: record, in: index, at: now)
-        case .change, .retry, .purge: break
-        }
-        let isChange = if case .change = wish { true } else { false }
-        if record.spec.isWorkflow || !isChange && isHeldByWorkflow(record, in: index) { return .inWorkflow }
-        switch (wish, record.status) {
-        case (.change(_, let delay), .pending), (.change(_, let delay), .scheduled), (.change(_, let delay), .blocked):
-            if leases.revoked[record.id] != nil { return .unsettled }
-            if record.isSuspended, delay == nil { return nil }
-            let due = delay.map { now + .milliseconds(Int64($0)) } ?? record.due
-            if let due, let expires = record.expires, due >= expires { return .wouldExpire }
-            return nil
-        case (.change, .processing): return .running
-        case (.change, .completed), (.change, .failed), (.change, .cancelled), (.change, .expired): return .ended
-        case (.retry, .failed), (.retry, .cancelled), (.retry, .expired):
-            return room > 0 && !ledgers[index].primary.isCongested ? nil : .full
-        case (.retry, .completed): return .completed
-        case (.purge, .failed): return nil
-        case (.purge, .completed), (.purge, .cancelled), (.purge, .expired): return .noLetter
-        case (.retry, _), (.purge, _), (.answer, _), (.mend, _): return .notEnded
-        }
+    private func refusal(toChange record: TaskRecord, delay: UInt64?, at now: Instant) -> TaskChangeDecision? {
+        if record.spec.isWorkflow { return .inWorkflow }
+        if record.status == .processing { return .running }
+        if record.status.isFinal { return .ended }
+        if leases.revoked[record.id] != nil { return .unsettled }
+        if record.isSuspended, delay == nil { return nil }
+        let due = delay.map { now + .milliseconds(Int64($0)) } ?? record.due
+        if let due, let expires = record.expires, due >= expires { return .wouldExpire }
+        return nil
     }
 
     private mutating func change(
         _ record: TaskRecord, _ priority: Priority?, _ delay: UInt64?, in index: Int, at now: Instant,
         _ timestamp: Timestamp
-    ) {
+    ) -> TaskChangeDecision {
+        if let refusal = refusal(toChange: record, delay: delay, at: now) { return refusal }
         let due = delay.map { $0 == 0 && !record.isSuspended ? nil : now + .milliseconds(Int64($0)) } ?? record.due
         self.record(
             .changed(record.id, priority ?? record.spec.priority, due: due, at: timestamp), in: index)
-        guard let changed = ledgers[index].primary.state[record.id], changed.status == record.status else { return }
+        guard let changed = ledgers[index].primary.state[record.id], changed.status == record.status else {
+            return .done
+        }
         switch changed.status {
         case .pending:
             unqueue(record, in: index)
@@ -128,18 +119,6 @@ extension TaskOwner {
         case .processing, .completed, .failed, .cancelled, .expired:
             break
         }
-    }
-
-    mutating func retry(_ record: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) {
-        let wasApart = record.spec.workflow.map { leaveApart(record.id, of: $0.workflow, in: index) } ?? false
-        if record.isLetter {
-            letterGoes(record, in: index)
-        } else if !wasApart, !ledgers[index].unwritten.remove(record.id),
-            let position = ledgers[index].archived.firstIndex(of: record.id)
-        {
-            ledgers[index].archived.remove(at: position)
-        }
-        self.record(
-            .retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp), in: index)
+        return .done
     }
 }

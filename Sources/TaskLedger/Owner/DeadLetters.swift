@@ -50,7 +50,7 @@ extension TaskOwner {
                     let record = ledgers[index].primary.state[letter.id], isTellable(record), !record.owesCallback
                 else { break }
                 rest -= 1
-                forgetLetter(record, in: index)
+                discard(record, in: index)
                 meters.counters.lettersDropped += 1
             }
         }
@@ -69,13 +69,18 @@ extension TaskOwner {
 
     /// How far a sweep of all dead letters has come.
     public struct Sweep: Sendable {
-        /// How many were dealt with, and how many others fit.
+        /// Matching dead letters that were retried or purged.
         public private(set) var done = 0
+        /// Those for which a later request may succeed.
         public private(set) var left = 0
+        /// Those that the rules for a retry or purge reject.
+        public private(set) var rejected = 0
         public fileprivate(set) var isOver = false
         /// Those that the last step has begun again.
         public fileprivate(set) var begun: [TaskID] = []
         fileprivate var ledger: LedgerID?
+        /// Workflows that this sweep has retried through one of their steps.
+        fileprivate var workflows: Set<TaskID> = []  // Bound: dead letters.
         fileprivate var last: DeadLetter?
         /// The newest one that was there when the sweep came to the ledger: those that fail again are not run again.
         fileprivate var end: DeadLetter?
@@ -85,7 +90,13 @@ extension TaskOwner {
 
         public init(readsErrors: Bool = false) { self.readsErrors = readsErrors }
 
-        fileprivate mutating func count(isDone: Bool) { if isDone { done += 1 } else { left += 1 } }
+        fileprivate mutating func count(_ decision: TaskChangeDecision) {
+            switch decision {
+            case .done: done += 1
+            case .full, .unsettled: left += 1
+            default: rejected += 1
+            }
+        }
     }
 
     /// Runs dead letters again, or forgets them: the oldest first, as many as there is room for. To be called until it is over.
@@ -111,13 +122,21 @@ extension TaskOwner {
                 rest -= 1
                 sweep.last = letter
                 guard let record = ledgers[index].primary.state[letter.id], fits(record) else { continue }
-                let isPossible =
-                    isTellable(record) && !ledgers[index].primary.isCongested && (isPurge || room > 0)
-                    && !isHeld(record, in: index)
-                sweep.count(isDone: isPossible)
-                guard isPossible else { continue }
-                if isPurge { forgetLetter(record, in: index) } else { retry(record, in: index, at: now, timestamp) }
-                if !isPurge { sweep.begun.append(record.id) }
+                guard !isPurge else {
+                    sweep.count(ledgers[index].primary.isCongested ? .full : purge(record, in: index))
+                    continue
+                }
+                let root = record.spec.workflow?.workflow
+                let isCovered = root.map(sweep.workflows.contains) == true && isBeingMended(record)
+                let decision = isCovered ? .done : retry(record, with: [], in: index, at: now, timestamp)
+                sweep.count(decision)
+                guard decision == .done, record.spec.workflow?.isStep != false || !isCovered else { continue }
+                sweep.begun.append(record.id)
+                if let root, !isCovered, isBeingMended(record) {
+                    sweep.workflows.insert(root)
+                    // Checking the workflow has read its steps.
+                    rest -= min(rest, ledgers[index].workflows[root]?.members.count ?? 0)
+                }
             }
             if sweep.done > before { whenTellable(.accepted(request: request()), in: index) }
             guard rest > 0 else { return }
@@ -125,15 +144,13 @@ extension TaskOwner {
         sweep.isOver = true
     }
 
-    mutating func letterGoes(_ record: TaskRecord, in index: Int) {
-        ledgers[index].letters.remove(DeadLetter(record).key)
-        ledgers[index].archivedLetters.remove(DeadLetter(record).key)
-        ledgers[index].unwrittenLetters.remove(record.id)
-    }
-
-    mutating func forgetLetter(_ record: TaskRecord, in index: Int) {
-        letterGoes(record, in: index)
-        self.record(.forgotten(record.id), in: index)
+    mutating func purge(_ record: TaskRecord, in index: Int) -> TaskChangeDecision {
+        guard isTellable(record), !record.owesCallback else { return .unsettled }
+        if record.spec.isWorkflow || isHeldByWorkflow(record, in: index) { return .inWorkflow }
+        guard record.status.isFinal else { return .notEnded }
+        guard record.isLetter else { return .noLetter }
+        discard(record, in: index)
+        return .done
     }
 }
 

@@ -117,7 +117,8 @@ extension TaskRecord {
     public var openParents: [TaskID] {
         guard status == .blocked else { return [] }
         guard !isSuspended else { return awaited.filter(\.isOpen).map(\.id) }
-        return zip(spec.dependencies.parents, parents).filter { $1 == nil }.map(\.0)
+        let outdated = unresolvedSignals.map(\.task)
+        return zip(spec.dependencies.parents, parents).filter { $1 == nil && !outdated.contains($0) }.map(\.0)
     }
 
     var verdict: Verdict {

@@ -12,6 +12,8 @@ public struct Retention: Sendable, Hashable {
     public var outcomeBytes = Limits.outcomeBytes
     /// Tasks of workflows that have failed, which stay so that these can be mended.
     public var mendableTasks = Limits.mendableTasks
+    /// Approximate bytes that the records of signals and files may occupy.
+    public var storedValueBytes = Limits.storedValueBytes
     public var deadLetters = Limits.deadLetters
     public var deadLetterBytes = Limits.deadLetterBytes
     public var deadLetterMilliseconds = Limits.deadLetterMilliseconds
@@ -25,11 +27,12 @@ public struct Retention: Sendable, Hashable {
 /// | --- | --- | --- |
 /// | that the registry lacks | `unwritten` | for the bounds, after all others: a registry that is away for long costs results, and no room for tasks |
 /// | that a workflow still needs | `apart` | not before the workflow is stored, nor while it can be mended |
+/// | that is a signal or a file | in no list | only when its `resultTTL` is over |
 /// | that nobody needs | in the line: `archived`, of dead letters `archivedLetters` | when it is the oldest, and there are too many |
 ///
 /// So what has to stay never stands in front of what may go. Those that have their results in files are in a second line as well
 /// (`archivedFiles`): the nodes that keep such files have a bound of their own (`FileRoom`). Without a registry all of this holds as if
-/// it had everything at once. See `DeadLetters` for these.
+/// it had everything at once. See `DeadLetters` for these. Every other outcome goes at the latest when its `resultTTL` is over: see `Expirations`.
 extension TaskOwner {
     /// What the results of this node's tasks may take that are kept as files.
     public struct FileRoom: Sendable, Hashable {
@@ -64,6 +67,7 @@ extension TaskOwner {
         } else {
             ledgers[index].unwritten.insert(record.id)
         }
+        if let time = record.retainedUntil { ledgers[index].expirations.add(record.id, at: time) }
     }
 
     /// The registry holds the outcome. The newest of these stay in the ledger for quick answers; older ones are forgotten
@@ -98,6 +102,7 @@ extension TaskOwner {
 
     /// Nobody needs the record any more.
     mutating func mayGo(_ record: TaskRecord, in index: Int) {
+        guard !record.isStoredValue else { return }
         guard !record.isLetter else { return ledgers[index].archivedLetters.insert(DeadLetter(record)) }
         ledgers[index].archived.append(record.id)
         if record.result?.detached != nil { ledgers[index].archivedFiles.insert(record.id) }
@@ -123,10 +128,27 @@ extension TaskOwner {
         }
     }
 
-    /// A task of a workflow is run again.
+    /// Forgets an ended task now, wherever it is listed. An id that stays in `archived` is skipped in its turn.
+    mutating func discard(_ record: TaskRecord, in index: Int) {
+        stopRetaining(record, in: index)
+        self.record(.forgotten(record.id), in: index)
+    }
+
+    /// Removes an ended task from all lists except `archived`, where a search is slow.
     ///
+    /// - Returns: false if it may be in `archived`.
+    @discardableResult
+    mutating func stopRetaining(_ record: TaskRecord, in index: Int) -> Bool {
+        let wasApart = record.spec.workflow.map { leaveApart(record.id, of: $0.workflow, in: index) } ?? false
+        guard record.isLetter else { return wasApart || ledgers[index].unwritten.remove(record.id) }
+        ledgers[index].letters.remove(DeadLetter(record))
+        ledgers[index].archivedLetters.remove(DeadLetter(record))
+        ledgers[index].unwrittenLetters.remove(record.id)
+        return true
+    }
+
     /// - Returns: whether it was kept out of the line.
-    mutating func leaveApart(_ id: TaskID, of root: TaskID, in index: Int) -> Bool {
+    private mutating func leaveApart(_ id: TaskID, of root: TaskID, in index: Int) -> Bool {
         guard id != root else { return ledgers[index].mendable.remove(id) }
         if ledgers[index].apart[root]?.remove(id) == true { return true }
         for place in ledgers[index].leaving.indices where ledgers[index].leaving[place].remove(id) { return true }
@@ -146,8 +168,8 @@ extension TaskOwner {
         let mendable = ledgers[index].mendable.tasks
         // Where bytes are short, failed workflows keep no more tasks than there are other outcomes.
         while rest > 0, let oldest = ledgers[index].mendable.oldest,
-            ledgers[index].mendable.tasks > kept.mendableTasks || limit == 0
-                || ledgers[index].primary.state.outcomeCost > bytes
+            ledgers[index].mendable.tasks > kept.mendableTasks
+                || ledgers[index].primary.state.outcomeCost > kept.outcomeBytes
                     && ledgers[index].mendable.tasks > ledgers[index].archived.count && ledgers[index].leaving.isEmpty
         {
             rest -= 1
@@ -173,7 +195,7 @@ extension TaskOwner {
         {
             rest -= 1
             let oldest = ledgers[index].unwritten[place]
-            let stays = ledgers[index].primary.state.tasks.look(oldest) { isHeld($0, in: index) }
+            let stays = ledgers[index].primary.state.tasks.look(oldest) { $0.isStoredValue || isHeld($0, in: index) }
             if stays == true || uncommittedEnds.contains(oldest) {
                 ledgers[index].lastUnwrittenKept = oldest
             } else {
@@ -243,34 +265,14 @@ extension TaskOwner {
         }
     }
 
-    /// An outcome that no registry has is kept for as long as its task said, within the ledger's bounds; so is one of a ledger
-    /// whose founder is gone, which is deleted when it has none left. Looks at some of them: to be called now and then.
-    public mutating func dropExpiredOutcomes(wallClock: Timestamp) {
-        giveUpOldMendable(wallClock: wallClock)
-        for index in ledgers.indices where !settings.hasRegistry || !ledgers[index].isHome {
-            for _ in 0..<min(ledgers[index].archived.count, settings.tasksPerStep, Limits.sweptOutcomes) {
-                let position = ledgers[index].sweptOutcomes % ledgers[index].archived.count
-                ledgers[index].sweptOutcomes = position + 1
-                let id = ledgers[index].archived[position]
-                guard let record = ledgers[index].primary.state[id], record.status.isFinal, !record.isLetter,
-                    let end = record.finishedAt, !isHeld(record, in: index),
-                    wallClock.milliseconds - end.milliseconds > Int64(clamping: record.spec.resultTTL)
-                else { continue }
-                // A workflow is told with all its tasks, for as long as it is kept itself.
-                if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.has(root) {
-                    continue
-                }
-                self.record(.forgotten(id), in: index)
-            }
-        }
-    }
 }
 
 extension Limits {
     /// Outcomes that a ledger keeps although the registry has them.
     public static let archivedOutcomes = 10_000
-    /// Outcomes of a ledger that one upkeep looks at for those whose time is up: all of them within minutes.
-    static let sweptOutcomes = 200
+    /// Approximate bytes that the records of signals and files may occupy in one ledger. Their keys then leave about a third
+    /// of `boundKeyBytes` to other keys.
+    public static let storedValueBytes = 512 << 20
     /// Ledgers whose founders are gone, and that keep outcomes as others do: the newest of the cluster. Each restart leaves one.
     public static let rememberedLedgers = 8
     /// Outcomes that wait for the registry; the oldest go first.

@@ -103,7 +103,12 @@ extension TaskOwner {
         if isAgain, spec.idempotency == nil, ledgers[index].primary.state.mayHaveForgotten(id) { return .unknown(id) }
         guard spec.expiry != 0 else { return .late(id) }
         guard fittingQueues([spec]) == 1 else { return .queueFull(id) }
-        record(.accepted(Acceptance(id: id, spec: spec, at: now)), in: index)
+        let acceptance = Acceptance(id: id, spec: spec, at: now)
+        record(.accepted(acceptance), in: index)
+        // The binding of a cancelled task may last longer than the new one, and would then stay.
+        if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
+            rebind(period.name, to: id, until: period.until, in: index)
+        }
         meters.noteArrival(in: spec.queue, at: now)
         return .accepted(id)
     }

@@ -167,7 +167,7 @@ extension TaskOwner {
             }
         }
         if record.isCancelRequested {
-            self.record(.cancelled(record.id, at: timestamp), in: index, then: .ended(record.id))
+            terminate(record, as: .cancelled, in: index, timestamp)
         } else if failure.isRetryable, record.failures < record.spec.retry.maxRetries,
             record.spec.delivery == .atLeastOnce
         {
@@ -191,7 +191,7 @@ extension TaskOwner {
         leases.doubtful[record.id] = nil
         slots.endSolitude(of: record.id)
         if record.isCancelRequested {
-            self.record(.cancelled(record.id, at: timestamp), in: index, then: .ended(record.id))
+            terminate(record, as: .cancelled, in: index, timestamp)
         } else if record.spec.delivery == .atMostOnce {
             let failure = TaskFailure(
                 type: "interrupted",

@@ -32,6 +32,8 @@ struct ParentWaits: Sendable {
 
     var isReviewing: Bool { review != nil }
 
+    func isAwaited(_ parent: TaskID) -> Bool { awaited[parent] != nil }
+
     /// A parent that nobody has waited for yet is asked for at once.
     mutating func add(_ children: some Sequence<TaskID>, of parent: TaskID) {
         if awaited[parent] == nil {
@@ -43,6 +45,7 @@ struct ParentWaits: Sendable {
 
     mutating func add(blocked record: TaskRecord) {
         for parent in record.openParents { add(CollectionOfOne(record.id), of: parent) }
+        if let task = record.spec.startingTask, !record.awaitsSteps { add(CollectionOfOne(record.id), of: task) }
     }
 
     /// - Returns: the children that waited for it.

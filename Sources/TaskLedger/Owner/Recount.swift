@@ -75,6 +75,7 @@ extension TaskOwner {
         }
         let lost = owned.primary.state.tasks.first { record in
             record.status.isFinal && owned.inheritance?.isAhead(record) != true && !kept.contains(record.id)
+                && !record.isStoredValue
         }
         return lost.map { "\($0.id) is \($0.status), and stays for ever" }
     }

@@ -24,6 +24,8 @@ public import ApusPrimitives
 /// A parent that failed and is run again, after its child was told, does not change what the child knows. A new run of the
 /// child asks again after every parent that had not completed. A cycle cannot be: a task names only tasks that were accepted
 /// before it.
+///
+/// A nested workflow watches the task that started it in the same way, and is cancelled if that task ends first.
 extension TaskOwner {
     /// Whether `parentsToAsk` has something to do. While too much waits for the disk or the backups it has not: each commit causes a turn.
     public func hasQuestions(at now: Instant) -> Bool { !isCongested && parents.hasQuestions(at: now) }
@@ -58,7 +60,8 @@ extension TaskOwner {
     }
 
     private func isWaiting(_ child: TaskID, for parent: TaskID) -> Bool {
-        task(child)?.openParents.contains(parent) ?? false
+        guard let child = task(child) else { return false }
+        return child.openParents.contains(parent) || !child.status.isFinal && child.spec.startingTask == parent
     }
 
     /// A parent has ended: those that wait for it here are told.
@@ -82,6 +85,12 @@ extension TaskOwner {
             }
             guard !ledgers[index].primary.isCongested, room.take(outcome.cost) else { break }
             rest.removeFirst()
+            if let root = ledgers[index].primary.state[child], root.spec.isWorkflow {
+                // A client may retry a workflow whose starting task has failed with it.
+                let isOrphaned = root.run == 1 || outcome.end == .cancelled || outcome.end == .expired
+                if isOrphaned { cancelWorkflow(root, in: index, timestamp: timestamp) }
+                continue
+            }
             record(.dependencyEnded(child, parent, outcome, at: timestamp), in: index)
             guard let record = ledgers[index].primary.state[child] else { continue }
             if record.lacksExpiry { setAlarm(at: record.enqueuedAt, for: child, in: index) }

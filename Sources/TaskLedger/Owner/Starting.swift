@@ -22,7 +22,7 @@ extension TaskOwner {
             if let expires = record.expires, expires <= now {
                 // It was nobody's turn.
                 ready.putBack(CollectionOfOne(taken))
-                self.record(.expired(record.id, at: timestamp), in: index, then: .ended(record.id))
+                terminate(record, as: .expired, in: index, timestamp)
                 continue
             }
             let isSolitary = record.isSuspectedPoison

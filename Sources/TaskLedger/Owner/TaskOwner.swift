@@ -160,8 +160,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         var leaving: [SortedChunks<TaskID>] = []  // Bound: tasks of the ledger.
         /// Workflows that have failed, and whose tasks stay apart so that they can be mended. See `Mending`.
         var mendable = MendableWorkflows()
-        /// Up to where these were looked at for those that were kept long enough.
-        var sweptOutcomes = 0
+        /// When the `resultTTL` of each ended task is over.
+        var expirations = Expirations()
         /// See `DeadLetters`.
         var letters = SortedChunks<DeadLetter>()  // Bound: tasks of the ledger.
         /// Those of them that may be forgotten.
@@ -258,6 +258,9 @@ public struct TaskOwner: ~Copyable, Sendable {
     var limits = QueueLimits()
     var meters = Meters()
     var parents = ParentWaits()
+    var signals = SignalTracker()
+    /// Every member can read the entries that the retry of a workflow writes.
+    public var mayRetryWorkflows = true
     /// Workflows to be looked at, since something has happened to them.
     var stirred: Set<TaskID> = []  // Bound: workflows.
     /// Tasks that have ended, and of whose end somebody is to be told. See `Callbacks`.
@@ -316,7 +319,16 @@ public struct TaskOwner: ~Copyable, Sendable {
         guard let id = event.task else { return ledgers[index].primary.append(event, then: action) }
         reach(id, in: index)
         let before = ledgers[index].primary.state.tasks.look(id) {
-            (status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow, patienceEnd: $0.patienceEnd)
+            (
+                status: $0.status, due: $0.due, root: $0.spec.workflow?.workflow, patienceEnd: $0.patienceEnd,
+                retainedUntil: $0.retainedUntil
+            )
+        }
+        if let time = before?.retainedUntil {
+            switch event {
+            case .forgotten, .retried: ledgers[index].expirations.remove(id, at: time)
+            default: break
+            }
         }
         if case .forgotten = event, let root = before?.root { leaveWorkflow(id, root: root, in: index) }
         let wasDetached = ledgers[index].primary.state.detached.contains(id)
@@ -376,7 +388,7 @@ public struct TaskOwner: ~Copyable, Sendable {
             keepEnd(of: record, in: index)
         }
         // Again for one that was given back: its time may have been up while it ran, and nobody may be here who can start it.
-        if before == nil || before == .processing, !after.isFinal, let expires = record.expires {
+        if before?.isFinal != false || before == .processing, !after.isFinal, let expires = record.expires {
             setAlarm(at: expires, for: record.id, in: index)
         }
     }
@@ -453,6 +465,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                     parents.endedHere(id)
                     if record.spec.workflow != nil { leaveOpen(record, in: index) }
                     noteCallback(of: record, in: index)
+                    if record.spec.hasNovelties { updateUniqueKey(afterEndOf: record, in: index) }
                     if !settings.hasRegistry { archived(id, under: record.resultToken) }
                 }
             }

@@ -64,7 +64,7 @@ extension TaskOwner {
             if let expires = record.expires, expires <= now {
                 // It was nobody's turn.
                 ready.putBack(CollectionOfOne(item))
-                self.record(.expired(record.id, at: timestamp), in: index, then: .ended(record.id))
+                terminate(record, as: .expired, in: index, timestamp)
                 continue
             }
             guard fits(record), !isLate(item) else {
@@ -166,10 +166,26 @@ extension TaskOwner {
             }
             setAlarm(for: attempt)
             began([attempt], at: now, timestamp: timestamp)
+            if !visit.isFarewell, visit.silence != present.silence {
+                let start = record.startedAt ?? timestamp
+                self.record(.started(attempt.id, attempt.token, at: start, silence: visit.silence), in: index)
+                leases.workers.noteChange(of: attempt.id, by: ledgers[index].primary.copy.last.sequence)
+            }
             if record.isCancelRequested { stopped.append(StoppedLease(lease, .cancelled)) }
         }
         if visit.isAll { takeBackMissing(visit, timestamp: timestamp) }
         return stopped
+    }
+
+    /// The ledgers in which a new duration of one of these leases is not committed yet, so that a failover would lose it.
+    public func ledgersWithUncommittedExtensions(of held: [WorkerLease]) -> Set<LedgerID> {
+        Set(
+            held.map(\.attempt).filter { attempt in
+                guard let index = index(of: attempt.ledger), let watch = leases.workers[attempt.id] else {
+                    return false
+                }
+                return watch.changedBy > ledgers[index].primary.committed
+            }.map(\.ledger))
     }
 
     /// Its executor speaks of the attempt: so it has begun, and a worker is there.

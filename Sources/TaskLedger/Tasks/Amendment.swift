@@ -37,6 +37,11 @@ public struct Amendment: Hashable, Sendable {
     public var staleParents: [TaskID]
     /// By which the request that it comes from is known again.
     public var binding: KeyBinding?
+    public var removesExpiry = false
+    /// For a signal: the lifetime that its sender has chosen, in milliseconds.
+    public var resultTTL: UInt64?
+    /// The tasks that now represent signals among the dependencies.
+    public var signalParents: [SignalParent] = []
 
     public init(
         payload: Payload? = nil, start: Start? = nil, expiry: Expiry? = nil, staleParents: [TaskID] = [],
@@ -49,13 +54,18 @@ public struct Amendment: Hashable, Sendable {
         self.binding = binding
     }
 
-    var cost: Int { 64 + (payload?.bytes.count ?? 0) + 16 * staleParents.count + (binding?.cost ?? 0) }
+    var cost: Int {
+        64 + (payload?.bytes.count ?? 0) + 16 * staleParents.count + (binding?.cost ?? 0)
+            + signalParents.reduce(0) { $0 + 32 + $1.name.utf8.count }
+    }
 }
 
 extension TaskRecord {
     /// It expires so many milliseconds from now.
     func expiry(after milliseconds: UInt64, at now: Instant) -> Amendment.Expiry {
-        let age = UInt64(clamping: (now - enqueuedAt).milliseconds)
+        // A later run is enqueued later, but clients see the expiry relative to the submission.
+        let retriedAt = history.steps.last { $0.kind == .retried }?.at ?? id.createdAt
+        let age = UInt64(clamping: (now - enqueuedAt).milliseconds + (retriedAt - id.createdAt).milliseconds)
         return Amendment.Expiry(
             at: now + .milliseconds(Int64(milliseconds)),
             afterSubmission: min(age + milliseconds, Limits.horizonMilliseconds))
@@ -80,9 +90,14 @@ extension TaskRecord {
         }
         if change.payload != nil, let count = spec.unique?.count { spec.unique?.count = min(count + 1, 1 << 30) }
         if let expiry = change.expiry {
+            if lacksExpiry { responseWindow = spec.expiry }
             expires = expiry.at
             spec.expiry = expiry.afterSubmission
+        } else if change.removesExpiry {
+            (expires, spec.expiry) = (nil, nil)
         }
+        if let lifetime = change.resultTTL { spec.resultTTL = lifetime }
+        if !change.signalParents.isEmpty { depend(on: change.signalParents) }
         guard let start = change.start else { return }
         if case .at(let time) = start { due = time } else { due = nil }
         changes = min(changes + 1, 1 << 30)

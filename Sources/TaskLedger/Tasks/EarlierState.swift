@@ -161,6 +161,7 @@ extension EarlierState {
             let isBlocked = blockedRuns.contains(step.run)
             self = EarlierState(
                 status: isBlocked ? .blocked : .pending, priority: priority, run: step.run, blockedRuns: blockedRuns)
+            if !isBlocked { wait(until: step.due.map(wallClock)) }
         case .changed(let priority, from: _):
             self.priority = priority
             if status != .blocked { wait(until: step.due.map(wallClock)) }

@@ -31,6 +31,8 @@ struct Seldom: Omissible {
     var isMending = false
     var stepCount: UInt32 = 0
     var groups: [GroupCounts] = []
+    var responseWindow: UInt64?
+    var hasResolvedSignals = false
 }
 
 extension TaskRecord {
@@ -43,7 +45,7 @@ extension TaskRecord {
         course.set(isNothing: isNothing) { $0.seldom.set(isNothing: isNothing) { $0 = value } }
     }
 
-    /// Whether it has any of the six that follow.
+    /// Whether any field of `Seldom` is set.
     package var hasSeldomFields: Bool { seldom != nil }
     /// What the attempts of this run have waited for. See `Suspending`.
     public package(set) var awaited: [Awaited] {
@@ -70,6 +72,18 @@ extension TaskRecord {
         get { seldom?.stepCount ?? 0 }
         set { changeSeldom { $0.stepCount = newValue } }
     }
+    /// For a task that a client completes: its `expires_in` in milliseconds, once `spec.expiry` holds the deadline instead.
+    public package(set) var responseWindow: UInt64? {
+        get { seldom?.responseWindow }
+        set { changeSeldom { $0.responseWindow = newValue } }
+    }
+
+    /// This run has looked up its signals by name. See `Signals`.
+    public package(set) var hasResolvedSignals: Bool {
+        get { seldom?.hasResolvedSignals ?? false }
+        set { changeSeldom { $0.hasResolvedSignals = newValue } }
+    }
+
     /// Of a workflow, ascending by name. No event says it: the owner adds it to what it tells (`TaskOwner.workflow`).
     public package(set) var groups: [GroupCounts] {
         get { seldom?.groups ?? [] }

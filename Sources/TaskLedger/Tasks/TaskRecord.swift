@@ -110,6 +110,9 @@ public struct TaskRecord: Hashable, Sendable {
     /// Has failed for good, and can be looked at and run again.
     var isLetter: Bool { status == .failed && !spec.isWorkflow }
 
+    /// A signal or file with its value.
+    var isStoredValue: Bool { status == .completed && spec.storesValue }
+
     /// Two interruptions may have had one cause, the task itself: from then on it runs alone on a node.
     public var isSuspectedPoison: Bool { fruitlessInterruptions >= Limits.neighbourlyInterruptions }
     /// Since an attempt came further than those before it: what gets on is long, and no poison.
@@ -143,7 +146,7 @@ public struct TaskRecord: Hashable, Sendable {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
         guard !status.isFinal else {
             switch event {
-            case .retried(_, let run, let enqueuedAt, let at): begin(run, enqueuedAt, at)
+            case .retried(_, let run, let enqueuedAt, let at, let timing): begin(run, enqueuedAt, at, timing)
             case .resultMoved(_, let token, let holders): moveResult(of: token, to: holders)
             case .calledBack: isCalledBack = true
             case .amended(_, let change): amend(change)
@@ -155,7 +158,7 @@ public struct TaskRecord: Hashable, Sendable {
         case .accepted, .acceptedTogether, .bound, .duplicateDiscarded, .forgotten, .resultMoved, .calledBack:
             break
         case .restored: break
-        case .retried(_, let run, _, let at):
+        case .retried(_, let run, _, let at, _):
             guard spec.isWorkflow, run == self.run &+ 1 else { return }
             self.run = run
             history.append(TaskHistory.Step(kind: .retried, at: at, run: run))
@@ -184,8 +187,9 @@ public struct TaskRecord: Hashable, Sendable {
             worker = lease.holder.name
             leasedAt = lease.at
             startedAt = lease.isStarted ? lease.at : nil
-        case .started(_, let token, let at):
+        case .started(_, let token, let at, let silence):
             guard lease?.token == token else { return }
+            if let silence { lease?.silence = silence }
             lease?.isStarted = true
             startedAt = at
         case .saved(_, let token, let checkpoint):
@@ -274,16 +278,17 @@ public struct TaskRecord: Hashable, Sendable {
         remember(.interrupted(isBlamed: false), present, at)
     }
 
-    /// A new run. What the ones before have done is in the history.
-    private mutating func begin(_ run: UInt32, _ enqueuedAt: Instant, _ at: Timestamp) {
+    /// Starts a new run. `RunTiming` lists what it keeps and what it resets.
+    private mutating func begin(_ run: UInt32, _ enqueuedAt: Instant, _ at: Timestamp, _ timing: RunTiming) {
         guard run == self.run &+ 1 else { return }
         remember(.ended(status, failure), finalToken?.run == self.run ? finalToken : nil, finishedAt ?? at)
         self.run = run
-        history.append(TaskHistory.Step(kind: .retried, at: at, run: run))
+        history.append(TaskHistory.Step(kind: .retried, at: at, run: run, due: timing.due))
         self.enqueuedAt = enqueuedAt
-        status = .pending
-        expires = nil
-        spec.expiry = nil
+        status = timing.due == nil ? .pending : .scheduled
+        due = timing.due
+        expires = timing.expires
+        spec.expiry = timing.expiry
         attempts = 0
         idleLeases = 0
         failures = 0

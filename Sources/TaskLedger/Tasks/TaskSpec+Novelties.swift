@@ -79,9 +79,12 @@ extension TaskSpec {
     /// Those of the cluster's own types that clients may submit.
     public static let submittableTypes = [waitType, nestedType]
     public static let signalQueue = "signals"
+    public static let fileQueue = "files"
 
     public var isWait: Bool { type == Self.waitType }
     public var isSignal: Bool { isWait && unique != nil }
+    /// It is a signal or an uploaded file, whose value the ledger keeps for the whole `resultTTL`.
+    public var storesValue: Bool { isWait && (unique != nil || queue == Self.fileQueue && workflow == nil) }
 
     /// The task that stands for a signal: who waits for it, or who sends it, makes it.
     ///
@@ -104,7 +107,12 @@ extension TaskSpec {
 
     /// - Parameter tasks: which stand for its signals, in their order.
     public mutating func resolveSignals(_ tasks: some Sequence<TaskID>) {
-        for (signal, task) in zip(signals, tasks) { dependencies.parents[signal.position] = task }
+        for (signal, task) in zip(signals, tasks) {
+            dependencies.parents[signal.position] = task
+            if !signalParents.contains(where: { $0.name == signal.name }) {
+                signalParents.append(SignalParent(name: signal.name, task: task))
+            }
+        }
         signals = []
         var none: [ParentOutcome?] = []
         dependencies.keepOnce(&none)
@@ -169,7 +177,7 @@ public struct Uniqueness: Hashable, Sendable {
 
 extension Limits {
     public static let signalBytes = 200
-    /// Milliseconds for which a signal that has come is there for those who wait for it later: a week.
+    /// The default lifetime of a signal's value in milliseconds: a week.
     public static let signalMemory: UInt64 = 7 * 86_400_000
     /// Milliseconds by which a signal outlasts who waits for it, whose own time is to end first.
     static let signalGrace: UInt64 = 600_000

@@ -86,6 +86,7 @@ public struct TaskSpec: Hashable, Sendable {
         var submittedBy: String?
         var unknownFields: [UInt8] = []
         var novelties = Aside<Novelties>()
+        var relations = Aside<Relations>()
     }
 
     /// What nodes of Apus 1.1 cannot read. Aside once more, since the libraries give every task a key.
@@ -134,6 +135,14 @@ public struct TaskSpec: Hashable, Sendable {
     public var unknownFields: [UInt8] {
         get { rest.get { $0.unknownFields } ?? [] }
         set { rest.set(isNothing: newValue.isEmpty) { $0.unknownFields = newValue } }
+    }
+
+    var relations: Relations {
+        get { rest.get { $0.relations.value } ?? Relations() }
+        set {
+            let isNothing = newValue == Relations()
+            rest.set(isNothing: isNothing) { $0.relations.set(isNothing: isNothing) { $0 = newValue } }
+        }
     }
 
     /// Nil: it has none of them.
@@ -191,7 +200,8 @@ public struct TaskSpec: Hashable, Sendable {
             + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
             + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
-            + unknownFields.count + (novelties.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
+            + (rest.get { $0.relations.value?.cost } ?? 0) + unknownFields.count
+            + (novelties.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
     }
 }
 

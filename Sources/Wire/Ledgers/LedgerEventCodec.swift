@@ -12,9 +12,17 @@ extension ByteWriter {
     public mutating func ledgerEntry(_ value: LedgerEntry) {
         place(value.place)
         ledgerEvent(value.event)
-        // A field of the entry, since readers of Apus 1.1 skip those.
-        if case .workflowEnded(_, _, _, _, let steps) = value.event {
-            field(1, steps, unless: 0) { $0.varint(UInt64($1)) }
+        // These are fields of the entry, which earlier versions skip.
+        switch value.event {
+        case .workflowEnded(_, _, _, _, let steps): field(1, steps, unless: 0) { $0.varint(UInt64($1)) }
+        case .started(_, _, _, let silence): field(2, silence) { $0.varint(UInt64($1)) }
+        case .retried(_, _, _, _, let timing):
+            field(3, timing, unless: RunTiming()) { writer, timing in
+                writer.optional(timing.due) { $0.instant($1) }
+                writer.optional(timing.expires) { $0.instant($1) }
+                writer.optional(timing.expiry) { $0.varint($1) }
+            }
+        default: break
         }
         endFields()
     }
@@ -41,7 +49,7 @@ extension ByteWriter {
             timestamp(at)
         case .leased(_, let lease):
             self.lease(lease)
-        case .started(_, let token, let at):
+        case .started(_, let token, let at, _):
             self.token(token)
             timestamp(at)
         case .completed(_, let token, let result, let executor, let at):
@@ -79,7 +87,7 @@ extension ByteWriter {
             self.priority(priority)
             optional(due) { $0.instant($1) }
             timestamp(at)
-        case .retried(_, let run, let enqueuedAt, let at):
+        case .retried(_, let run, let enqueuedAt, let at, _):
             varint(UInt64(run))
             instant(enqueuedAt)
             timestamp(at)
@@ -105,10 +113,18 @@ extension ByteReader {
     public mutating func ledgerEntry() throws(WireError) -> LedgerEntry {
         var entry = LedgerEntry(place: try place(), event: try ledgerEvent())
         try fields { reader, number throws(WireError) in
-            guard number == 1, case .workflowEnded(let id, let status, let failure, let at, _) = entry.event else {
-                return false
+            switch (number, entry.event) {
+            case (1, .workflowEnded(let id, let status, let failure, let at, _)):
+                entry.event = .workflowEnded(id, status, failure, at: at, steps: try reader.counter("steps"))
+            case (2, .started(let id, let token, let at, _)):
+                entry.event = .started(id, token, at: at, silence: try reader.varint32("duration of a lease"))
+            case (3, .retried(let id, let run, let enqueuedAt, let at, _)):
+                let timing = RunTiming(
+                    due: try reader.optionalInstant(), expires: try reader.optionalInstant(),
+                    expiry: try reader.optional { reader throws(WireError) in try reader.period("expiry") })
+                entry.event = .retried(id, run: run, enqueuedAt: enqueuedAt, at: at, timing: timing)
+            default: return false
             }
-            entry.event = .workflowEnded(id, status, failure, at: at, steps: try reader.counter("steps"))
             return true
         }
         return entry

@@ -54,6 +54,8 @@ public struct DeadLetterChangeReply: LedgerAnswer, Hashable {
     public var done: UInt64
     /// Others that fit: there is no room for them now.
     public var left: UInt64
+    /// Matching dead letters that the rules for a retry or purge reject.
+    public var rejected: UInt64 = 0
     /// False: it may have been done in part only.
     public var isCommitted: Bool
     public var covered: Set<LedgerID>?
@@ -153,6 +155,7 @@ extension ByteWriter {
         varint(value.left)
         bool(value.isCommitted)
         covered(1, value.covered)
+        field(2, value.rejected, unless: 0) { $0.varint($1) }
     }
 }
 
@@ -229,7 +232,15 @@ extension ByteReader {
     }
 
     public mutating func deadLetterChangeReply() throws(WireError) -> DeadLetterChangeReply {
-        DeadLetterChangeReply(
-            done: try varint(), left: try varint(), isCommitted: try bool(), covered: try onlyCovered())
+        var reply = DeadLetterChangeReply(done: try varint(), left: try varint(), isCommitted: try bool())
+        try fields(isLast: true) { reader, number throws(WireError) in
+            switch number {
+            case 1: reply.covered = try reader.covered()
+            case 2: reply.rejected = try reader.varint()
+            default: return false
+            }
+            return true
+        }
+        return reply
     }
 }

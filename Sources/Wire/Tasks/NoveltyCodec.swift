@@ -13,6 +13,17 @@ extension ByteWriter {
             if spec.round > 0 { field(20, isEssential: true) { $0.varint(UInt64(spec.round)) } }
         }
         if spec.plan?.pausesOnFailure == true { field(21, isEssential: true) { $0.bool(true) } }
+        guard spec.workflow != nil || !spec.dependencies.isEmpty else { return }
+        field(22, spec.addedBy) { $0.taskID($1) }
+        field(23, spec.saga) { $0.uint8($1.rawValue) }
+        field(24, spec.signalParents, unless: []) { $0.signalParents($1) }
+    }
+
+    private mutating func signalParents(_ values: [SignalParent]) {
+        array(values) { writer, signal in
+            writer.string(signal.name)
+            writer.taskID(signal.task)
+        }
     }
 
     private mutating func uniqueness(_ value: Uniqueness) {
@@ -51,6 +62,8 @@ extension ByteWriter {
                 }
             }
         }
+        field(34, record.responseWindow) { $0.varint($1) }
+        field(35, record.hasResolvedSignals, unless: false) { $0.bool($1) }
     }
 
     mutating func awaited(_ values: [Awaited]) {
@@ -87,6 +100,9 @@ extension ByteWriter {
         }
         field(6, value.staleParents, unless: []) { $0.array($1) { $0.taskID($1) } }
         field(7, value.binding) { $0.keyBinding($1) }
+        field(8, value.removesExpiry, unless: false) { $0.bool($1) }
+        field(9, value.resultTTL) { $0.varint($1) }
+        field(10, value.signalParents, unless: []) { $0.signalParents($1) }
         endFields()
     }
 
@@ -113,9 +129,20 @@ extension ByteReader {
             guard var plan = spec.plan else { throw .invalid("pause of a task that is no workflow") }
             plan.pausesOnFailure = try bool()
             spec.workflow?.role = .root(plan)
+        case 22: spec.addedBy = try taskID()
+        case 23:
+            guard let saga = TaskSpec.Saga(rawValue: try uint8()) else { throw .invalid("saga") }
+            spec.saga = saga
+        case 24: spec.signalParents = try signalParents()
         default: return false
         }
         return true
+    }
+
+    private mutating func signalParents() throws(WireError) -> [SignalParent] {
+        try array(upTo: Limits.dependencies, "signals") { reader throws(WireError) in
+            SignalParent(name: try reader.string(upTo: Limits.signalBytes, "signal"), task: try reader.taskID())
+        }
     }
 
     private mutating func uniqueness() throws(WireError) -> Uniqueness {
@@ -164,6 +191,8 @@ extension ByteReader {
                 }
                 return group
             }
+        case 34: record.responseWindow = try period("response window")
+        case 35: record.hasResolvedSignals = try bool()
         default: return false
         }
         return true
@@ -204,6 +233,9 @@ extension ByteReader {
                     reader throws(WireError) in try reader.taskID()
                 }
             case 7: change.binding = try reader.keyBinding()
+            case 8: change.removesExpiry = try reader.bool()
+            case 9: change.resultTTL = try reader.period("lifetime of a signal")
+            case 10: change.signalParents = try reader.signalParents()
             default: return false
             }
             return true

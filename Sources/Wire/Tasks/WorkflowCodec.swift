@@ -9,6 +9,8 @@ public struct ExtensionRequest: Hashable, Sendable {
     /// As many as there are tasks.
     public var ids: [TaskID]
     public var specs: [TaskSpec]
+    /// See `TaskOwner.extendWorkflow`.
+    public var isLastPart = false
 
     public init(workflow: TaskID, ids: [TaskID], specs: [TaskSpec]) {
         self.workflow = workflow
@@ -54,6 +56,7 @@ extension ByteWriter {
         taskID(value.workflow)
         array(value.ids) { $0.taskID($1) }
         array(value.specs) { $0.taskSpec($1) }
+        field(1, value.isLastPart, unless: false) { $0.bool($1) }
     }
 
     /// A workflow, and its tasks.
@@ -113,12 +116,16 @@ extension ByteReader {
     }
 
     public mutating func extensionRequest() throws(WireError) -> ExtensionRequest {
-        let request = ExtensionRequest(
+        var request = ExtensionRequest(
             workflow: try taskID(),
             ids: try array(upTo: Limits.workflowTasks, "ids") { reader throws(WireError) in try reader.taskID() },
             specs: try array(upTo: Limits.workflowTasks, "tasks of a workflow") { reader throws(WireError) in
                 try reader.taskSpec()
             })
+        try fields(isLast: true) { reader, number throws(WireError) in
+            if number == 1 { request.isLastPart = try reader.bool() }
+            return number == 1
+        }
         let isWhole = request.specs.allSatisfy {
             $0.workflow?.workflow == request.workflow && $0.workflow?.isStep == true
         }

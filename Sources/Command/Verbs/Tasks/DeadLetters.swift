@@ -188,7 +188,12 @@ extension DeadLetters {
                 .post, "/api/dead-letters/\(verb)", body: filter.body, limit: .seconds(20),
                 as: DeadLetterChangeDocument.self)
             say("\(swept.count) dead letters \(swept.action)")
-            if swept.left > 0 { say("\(swept.left) more fit, and have no room now: try again later") }
+            if swept.left > 0 { say("\(swept.left) more match, but the cluster is full or busy: try again later") }
+            if let rejected = swept.rejected, rejected > 0 {
+                say(
+                    "\(rejected) more match, but are obsolete or held by a workflow: `apus dlq \(verb) ID` gives the reason"
+                )
+            }
             if !swept.missing.isEmpty {
                 say(
                     "some may have been left out: try again. These did not answer in time, or their tasks changed owners: "

@@ -15,7 +15,7 @@ public enum TaskAnswer: Hashable, Sendable {
 /// - Its time to expire begins then, too: the owner writes when that is.
 /// - A signal is such a task under a unique key. Its value binds the key for as long as the result is kept.
 extension TaskOwner {
-    func refusal(ofAnswerUnder token: Token, for record: TaskRecord, in index: Int) -> TaskChangeDecision? {
+    private func refusal(ofAnswerUnder token: Token, for record: TaskRecord, in index: Int) -> TaskChangeDecision? {
         guard record.spec.isWait else { return .needsNoAnswer }
         guard !record.status.isFinal else { return .ended }
         // The end of a workflow's task is later than all before it, and those are not all known.
@@ -29,15 +29,29 @@ extension TaskOwner {
     mutating func take(
         _ answer: TaskAnswer, under token: Token, for record: TaskRecord, in index: Int, at now: Instant,
         _ timestamp: Timestamp
-    ) {
+    ) -> TaskChangeDecision {
+        if let refusal = refusal(ofAnswerUnder: token, for: record, in: index) { return refusal }
         let (id, end) = (record.id, endTime(of: record, in: index, timestamp))
         switch answer {
         case .value(let result):
+            guard !record.spec.storesValue || canStore(result, for: record, in: index) else { return .storageFull }
             keepSignal(record, in: index, at: now)
             self.record(.completed(id, token, result: result, by: me.name, at: end), in: index, then: .ended(id))
         case .failure(let failure):
             self.record(.failed(id, token, failure, by: nil, at: end), in: index, then: .ended(id))
         }
+        return .done
+    }
+
+    /// Signals and files are never evicted, so they are rejected at capacity. They leave a quarter of the capacity for result
+    /// files to the results of tasks.
+    private func canStore(_ value: TaskResult, for record: TaskRecord, in index: Int) -> Bool {
+        let cost = ledgers[index].primary.state.stored.cost + record.cost + value.cost
+        guard cost <= settings.retention.storedValueBytes else { return false }
+        guard value.detached != nil else { return true }
+        let stored = ledgers.map(\.primary.state.stored)
+        return stored.reduce(value.byteCount) { $0 + $1.fileBytes } <= fileRoom.bytes / 4 * 3
+            && stored.reduce(1) { $0 + $1.files } <= fileRoom.count / 4 * 3
     }
 
     /// Whether a task stands for this signal already. A full node has to take its value: its tasks may all be waiting for it.
@@ -51,10 +65,8 @@ extension TaskOwner {
     /// Before its value is recorded: a key that names an open signal does no harm, a value without its key is lost.
     mutating func keepSignal(_ record: TaskRecord, in index: Int, at now: Instant) {
         guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
-        let binding = KeyBinding(
-            name: Uniqueness.holder(of: lane), body: BodyDigest(high: 0, low: 0), task: record.id,
-            until: now + .milliseconds(Int64(clamping: record.spec.resultTTL)))
-        self.record(.bound([binding]), in: index)
+        let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
+        rebind(Uniqueness.holder(of: lane), to: record.id, until: now + lifetime, in: index)
     }
 }
 

@@ -92,6 +92,7 @@ extension TaskOwner {
     /// A task is blocked: its owner looks after what it waits for, and after the time.
     mutating func watch(blocked record: TaskRecord, in index: Int) {
         parents.add(blocked: record)
+        signals.track(blocked: record)
         if let end = record.patienceEnd { setAlarm(at: end, for: record.id, in: index) }
         if record.lacksExpiry { setAlarm(at: record.enqueuedAt, for: record.id, in: index) }
     }

@@ -41,26 +41,68 @@ extension TaskOwner {
     ) -> TaskID? {
         let open = last.flatMap { ledgers[index].primary.state[$0] }.flatMap { $0.isWanted(at: now) ? $0 : nil }
         let held = ledgers[index].primary.state.keys[Uniqueness.holder(of: lane)].flatMap {
-            $0.until > now ? $0.task : nil
+            $0.until > now && $0.body != .releasedPeriod ? $0.task : nil
         }
         let kept: TaskID? =
             switch spec.unique?.until {
             case .start, nil: open?.isUnleased == true ? last : nil
             case .end: open?.id ?? held.flatMap { spec.isSignal && mayKnowValue(of: $0, in: index) ? $0 : nil }
-            case .period: held
+            case .period: held.flatMap { ledgers[index].primary.state[$0]?.willNeverRun == true ? nil : $0 }
             }
         guard let kept else { return nil }
-        let binding = binding(of: spec, to: kept, at: now)
-        // A signal stays for who waits longest.
-        if spec.isSignal, let open, let expiry = spec.expiry.map({ open.expiry(after: $0, at: now) }),
-            open.expires.map({ $0 < expiry.at }) ?? false
-        {
-            amend(kept, Amendment(expiry: expiry, binding: binding), in: index)
-        } else if let binding {
-            // Not `bound`: a successor adopts that from a tail, and the key would name a task that it has not adopted.
-            amend(kept, Amendment(binding: binding), in: index)
+        var change = Amendment(binding: binding(of: spec, to: kept, at: now))
+        if spec.isSignal, let open {
+            noteWanted(kept)
+            // A signal stays for who waits longest.
+            if let expiry = spec.expiry.map({ open.expiry(after: $0, at: now) }),
+                open.expires.map({ $0 < expiry.at }) ?? false
+            {
+                change.expiry = expiry
+            }
+            // Only a sender chooses a lifetime.
+            if spec.resultTTL != Limits.signalMemory { change.resultTTL = spec.resultTTL }
         }
+        // Not `bound`: a successor adopts that from a tail, and the key would name a task that it has not adopted.
+        if change != Amendment() { amend(kept, change, in: index) }
         return kept
+    }
+
+    /// Records what later submissions and retries have to know about a task with a unique key, even after it is forgotten.
+    /// A new owner repeats this for every ended task.
+    mutating func updateUniqueKey(afterEndOf record: TaskRecord, in index: Int) {
+        guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
+        if case .period = unique.until, record.willNeverRun,
+            let held = ledgers[index].primary.state.keys[Uniqueness.holder(of: lane)], held.task == record.id,
+            held.body != .releasedPeriod
+        {
+            rebind(held.name, to: record.id, body: .releasedPeriod, until: held.until, in: index)
+        }
+        let others =
+            ledgers[index].primary.state.unsuccessfulReplacements[lane, default: 0]
+            - (record.status == .completed ? 0 : 1)
+        // A task that never started has replaced nothing.
+        guard unique.onRepeat == .replace, others > 0, record.attempts > 0,
+            ledgers[index].primary.state.keys[Uniqueness.newest(in: lane)].map({ $0.task < record.id }) ?? true
+        else { return }
+        let lifetime = Duration.milliseconds(settings.retention.deadLetterMilliseconds)
+        rebind(Uniqueness.newest(in: lane), to: record.id, until: record.enqueuedAt + lifetime, in: index)
+    }
+
+    /// Whether a new run of this ended task would override a newer payload of a `replace` key, or hide a signal's value.
+    func isSuperseded(_ record: TaskRecord, in index: Int, at now: Instant) -> Bool {
+        guard let lane = record.spec.orderingKey else { return false }
+        if record.spec.isSignal { return hasSignal(record.spec, in: index, at: now) }
+        guard record.spec.unique?.onRepeat == .replace else { return false }
+        let ended = ledgers[index].primary.state.keys[Uniqueness.newest(in: lane)].map { [$0.task] } ?? []
+        return (ledgers[index].primary.state.lane(of: lane) + ended).contains { $0 > record.id }
+    }
+
+    /// Binds a key over any earlier binding. Of two bindings, the one that lasts longer counts.
+    mutating func rebind(
+        _ name: KeyName, to task: TaskID, body: BodyDigest = BodyDigest(high: 0, low: 0), until: Instant, in index: Int
+    ) {
+        let earlier = ledgers[index].primary.state.keys[name].map { $0.until + .milliseconds(1) } ?? until
+        record(.bound([KeyBinding(name: name, body: body, task: task, until: max(until, earlier))]), in: index)
     }
 
     /// Without a registry a signal that had to make room is gone: its name is free.
@@ -74,7 +116,21 @@ extension TaskOwner {
     }
 }
 
+extension BodyDigest {
+    /// Marks a key with `until: SECONDS` as free, because its task was cancelled or has expired.
+    fileprivate static let releasedPeriod = BodyDigest(high: 0, low: 1)
+}
+
+extension Uniqueness {
+    /// The key under which a `replace` lane names the newest task that has run.
+    fileprivate static func newest(in lane: String) -> KeyName {
+        KeyName(key: TaskSpec.reserved + "newest/", orderingKey: lane)
+    }
+}
+
 extension TaskRecord {
+    fileprivate var willNeverRun: Bool { status == .cancelled || status == .expired }
+
     fileprivate var isUnleased: Bool {
         return run == 1 && attempts == 0
     }
@@ -90,9 +146,11 @@ extension TaskRecord {
         guard own.onRepeat == .append else {
             var start = now + .milliseconds(Int64(request.delay))
             if let limit = own.atMost { start = min(start, enqueuedAt + .milliseconds(Int64(limit))) }
-            return Amendment(
+            var change = Amendment(
                 payload: .replaced(request.payload), start: start > now ? .at(start) : atOnce,
                 expiry: request.expiry.map { expiry(after: $0, at: now) })
+            change.removesExpiry = request.expiry == nil && expires != nil
+            return change
         }
         let size = own.size ?? UInt32(Limits.gatheredPayloads)
         // What a node with a slow clock sends for an earlier window goes into this one: the order stays.
@@ -101,7 +159,13 @@ extension TaskRecord {
         guard spec.payload.count + element.count < Limits.payloadBytes else {
             return atOnce.map { Amendment(start: $0) }
         }
-        return Amendment(payload: .appended(element), start: own.count + 1 >= size ? atOnce : nil)
+        var change = Amendment(payload: .appended(element), start: own.count + 1 >= size ? atOnce : nil)
+        // No payload may expire early, so the batch has the latest expiry.
+        if let expires {
+            change.expiry = request.expiry.map { expiry(after: $0, at: now) }.flatMap { $0.at > expires ? $0 : nil }
+            change.removesExpiry = request.expiry == nil
+        }
+        return change
     }
 }
 

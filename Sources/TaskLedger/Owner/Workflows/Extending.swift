@@ -7,11 +7,11 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
     case unknown
     /// It fails, is to be cancelled, or has ended all its steps: nothing more is begun.
     case over
-    /// There is no room, in the workflow or at the node.
+    /// The node has no capacity now, or the workflow is changing: a later request may succeed.
     case full
     /// A task of it is called so already.
     case taken
-    /// It would have more groups, or steps in groups, than may be.
+    /// It would have too many steps or groups.
     case tooLarge
 }
 
@@ -24,21 +24,55 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
 extension TaskOwner {
     /// All of them or none. With none at all, what was added before is only awaited, whether or not more can be.
     ///
-    /// - Parameter request: `accepted(request)` follows once they are committed, if it is `done`.
+    /// - Parameters:
+    ///   - isLastPart: completes the step `(more)` in the same turn, before any of these steps can fail and cancel it.
+    ///   - request: `accepted(request)` follows once they are committed, if it is `done`.
     public mutating func extendWorkflow(
-        _ root: TaskID, _ specs: [TaskSpec], ids: [TaskID], request: UInt64, at now: Instant
+        _ root: TaskID, _ specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, request: UInt64, at now: Instant,
+        timestamp: Timestamp
     ) -> ExtensionDecision {
         guard let index = index(of: root), let record = ledgers[index].primary.state[root], record.spec.isWorkflow
         else {
             return .unknown
         }
-        guard !specs.isEmpty else {
+        guard !specs.isEmpty || isLastPart else {
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return .done
         }
-        // It was taken over a moment ago, and not all of its tasks are known yet: they may have such names.
-        guard ledgers[index].inheritance == nil else { return .full }
+        // After a takeover not all refs are known yet, and during a retry not all steps have been restarted.
+        guard ledgers[index].inheritance == nil, !record.isMending else { return .full }
         let members = members(of: record, in: index)
+        let gate =
+            isLastPart ? members.first { $0.spec.workflow?.ref == TaskSpec.gateRef && $0.status != .completed } : nil
+        guard gate?.status.isFinal != true else { return .over }
+        if !specs.isEmpty {
+            if let refusal = refusal(toAdd: specs, to: record, members, in: index) { return refusal }
+            let saga = members.compactMap(\.spec.saga).max { $0.rawValue < $1.rawValue }
+            let acceptances = zip(ids, specs).map { id, spec in
+                var spec = spec
+                spec.saga = saga ?? spec.saga
+                return Acceptance(id: id, spec: spec, at: now)
+            }
+            acceptTogether(acceptances, in: index)
+            // Its group may be over already.
+            if specs.contains(where: { $0.join != nil }) { stirred.insert(root) }
+            meters.noteArrivals(specs, at: now)
+        }
+        if let gate {
+            let token = Token(run: gate.run, term: Term(0), attempt: 1)
+            let end = endTime(of: gate, in: index, timestamp)
+            self.record(
+                .completed(gate.id, token, result: .inline(Array("null".utf8)), by: me.name, at: end), in: index,
+                then: .ended(gate.id))
+        }
+        ledgers[index].primary.whenCommitted(.accepted(request: request))
+        return .done
+    }
+
+    private func refusal(toAdd specs: [TaskSpec], to record: TaskRecord, _ members: [TaskRecord], in index: Int)
+        -> ExtensionDecision?
+    {
+        let root = record.id
         let groups = ledgers[index].workflows[root]?.groups ?? []
         let parts = members.compactMap(\.spec.workflow)
         guard !record.status.isFinal, record.failedBy == nil, !record.isCancelRequested,
@@ -47,19 +81,12 @@ extension TaskOwner {
         else { return .over }
         let grouped = specs.compactMap(\.group)
         guard groups.reduce(grouped.count, { $0 + $1.members.count }) <= Limits.groupedSteps,
-            Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups
+            Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups,
+            members.count + specs.count - grouped.count <= Limits.workflowTasks
         else { return .tooLarge }
-        guard members.count + specs.count - grouped.count <= Limits.workflowTasks, fitting(specs) == specs.count,
-            !ledgers[index].primary.isCongested
-        else { return .full }
+        guard fitting(specs) == specs.count, !ledgers[index].primary.isCongested else { return .full }
         let refs = Set(parts.map(\.ref))
         let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.step(ref) == nil } }
-        guard specs.allSatisfy({ $0.workflow.map { isFree($0.ref) } ?? false }) else { return .taken }
-        acceptTogether(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, in: index)
-        // Its group may be over already.
-        if specs.contains(where: { $0.join != nil }) { stirred.insert(root) }
-        meters.noteArrivals(specs, at: now)
-        ledgers[index].primary.whenCommitted(.accepted(request: request))
-        return .done
+        return specs.allSatisfy { $0.workflow.map { isFree($0.ref) } ?? false } ? nil : .taken
     }
 }

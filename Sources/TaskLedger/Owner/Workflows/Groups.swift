@@ -66,8 +66,8 @@ extension TaskOwner {
         _ step: TaskRecord, since other: TaskID, _ policy: TaskDependencies.FailurePolicy, in index: Int,
         _ timestamp: Timestamp
     ) {
+        guard policy == .fail else { return terminate(step, as: .cancelled, in: index, timestamp) }
         let at = endTime(of: step, in: index, timestamp)
-        guard policy == .fail else { return record(.cancelled(step.id, at: at), in: index, then: .ended(step.id)) }
         let failure = TaskFailure(
             type: "dependency_failed", message: "task \(other), of the group that it waits for, has not completed",
             isRetryable: false)
@@ -86,7 +86,7 @@ extension TaskOwner {
                 return ledgers[index].primary.whenCommitted(.stir(root))
             }
             rest -= 1
-            record(.cancelled(id, at: endTime(of: step, in: index, timestamp)), in: index, then: .ended(id))
+            terminate(step, as: .cancelled, in: index, timestamp)
         }
     }
 
@@ -110,7 +110,8 @@ extension TaskOwner {
     /// - Returns: nil: this node does not own it, or does not know all of its workflow: not yet, or not any more.
     public func pagedParents(of id: TaskID, after cursor: TaskID?) -> ParentPage? {
         guard let index = index(of: id), ledgers[index].inheritance == nil, let task = ledgers[index].primary.state[id],
-            let root = task.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }), !root.status.isFinal
+            let root = task.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }),
+            !root.status.isFinal || mayBeMended(root.id, in: index)
         else { return nil }
         let lists = parentLists(of: task, in: root, index)
         var page = ParentPage(parents: [], next: nil)

@@ -16,7 +16,7 @@ public struct NewPayload: Hashable, Sendable {
 ///
 /// 1. `amended` gives steps their new payloads, and `retried` of the workflow itself begins its next run. The client is answered then.
 /// 2. While the record of the workflow says `isMending`, its owner begins a new run of each step that has ended without success.
-///    So it does of each step that was undone, and of those outside of groups that came after one. No child is told an end meanwhile.
+///    `WorkflowRetry` says which other steps run again. No child is told an end meanwhile.
 /// 3. `released` of the workflow says that this is done. A new owner that finds it missing goes through the steps again.
 ///
 /// Compensations and callbacks name the run that has made them, so a second failure is undone and told anew.
@@ -24,16 +24,19 @@ public struct NewPayload: Hashable, Sendable {
 /// A workflow that has failed can be mended while its ledger has all its steps. These stay out of the line of what may be
 /// forgotten: for its `result_ttl`, within `Retention.mendableTasks`. One that pauses on failure is open, and keeps them in any case.
 extension TaskOwner {
-    func refusal(toMend root: TaskRecord, _ payloads: [NewPayload], in index: Int) -> TaskChangeDecision? {
+    private func refusal(toMend root: TaskRecord, _ payloads: [NewPayload], in index: Int) -> TaskChangeDecision? {
         guard ledgers[index].inheritance == nil, !root.isMending else { return .unsettled }
         let members = members(of: root, in: index)
         switch root.status {
         case .completed: return .completed
-        case .failed:
+        case .expired: return .ended
+        case .cancelled where root.stepCount == 0 || root.spec.startingTask == nil: return .ended
+        case .failed, .cancelled:
             guard mayBeMended(root.id, in: index), root.stepCount == stepCount(of: root, in: index) else {
                 return .beyondMending
             }
-        case .cancelled, .expired: return .ended
+            // A compensation that was retried by hand has to end first.
+            guard members.allSatisfy(\.status.isFinal) else { return .notEnded }
         case .blocked, .scheduled, .pending, .processing:
             let hasFailure =
                 members.contains { $0.status.isFinal && $0.status != .completed }
@@ -57,20 +60,23 @@ extension TaskOwner {
         return id
     }
 
-    /// Of a workflow, or of a task by itself.
-    mutating func mend(
-        _ record: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
-    ) {
-        let members = members(of: record, in: index)
+    mutating func retryWorkflow(
+        _ root: TaskRecord, with payloads: [NewPayload], in index: Int, at now: Instant, _ timestamp: Timestamp
+    ) -> TaskChangeDecision {
+        if let refusal = refusal(toMend: root, payloads, in: index) { return refusal }
+        let members = members(of: root, in: index)
         for new in payloads {
-            let id = record.spec.isWorkflow ? unsuccessfulStep(new.ref, of: record.id, members, in: index) : record.id
-            if let id { amend(id, Amendment(payload: .replaced(new.payload)), in: index) }
+            guard let id = unsuccessfulStep(new.ref, of: root.id, members, in: index) else { continue }
+            amend(id, Amendment(payload: .replaced(new.payload)), in: index)
         }
-        guard record.spec.isWorkflow else { return retry(record, in: index, at: now, timestamp) }
-        ledgers[index].storedWorkflows.remove(record.id)
-        stirred.insert(record.id)
-        guard !record.status.isFinal else { return retry(record, in: index, at: now, timestamp) }
-        self.record(.retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp), in: index)
+        ledgers[index].storedWorkflows.remove(root.id)
+        stirred.insert(root.id)
+        if root.status.isFinal {
+            startNewRun(of: root, in: index, at: now, timestamp)
+        } else {
+            record(.retried(root.id, run: root.run + 1, enqueuedAt: now, at: timestamp), in: index)
+        }
+        return .done
     }
 
     /// Whether its end may be one of the past.
@@ -80,86 +86,15 @@ extension TaskOwner {
 
     /// - Returns: whether it is done. If not, the workflow is stirred again.
     mutating func goOnMending(_ root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool {
-        guard mendMembers(of: root, in: index, at: now, timestamp), mendGroups(of: root, in: index, at: now, timestamp)
-        else {
+        guard restartSteps(of: root, in: index, at: now, timestamp) else {
             stirred.remove(root)
             whenTellable(.stir(root), in: index)
             return false
         }
-        ledgers[index].workflows[root]?.endMending()
+
         record(.released(root, at: timestamp), in: index)
         parents.askAllAgain(at: now)
         return true
-    }
-
-    private mutating func mendMembers(
-        of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp
-    ) -> Bool {
-        guard let roster = ledgers[index].workflows[root], !roster.areMembersMended else { return true }
-        let members = roster.members.sorted().compactMap { ledgers[index].primary.state[$0] }
-        let undone = Self.undone(among: members)
-        let again = members.filter { step in
-            step.spec.workflow?.isStep == true && step.status.isFinal
-                && (step.status != .completed || undone.contains(step.id))
-        }
-        guard again.allSatisfy({ mayRunAgain($0) }) else { return false }
-        // The latest first: should this owner end in between, the next one still finds those that the others came after.
-        let order = { (step: TaskRecord) in (step.status == .completed ? step.endMilliseconds : .max, step.id) }
-        for step in again.sorted(by: { order($0) > order($1) }) {
-            runAgain(step, after: undone, in: index, at: now, timestamp)
-        }
-        ledgers[index].workflows[root]?.areMembersMended = true
-        return true
-    }
-
-    private mutating func mendGroups(of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool {
-        var rest = stepsAtOnce
-        for name in ledgers[index].workflows[root]?.groups.map(\.name) ?? [] {
-            while let id = ledgers[index].workflows[root]?.group(name).flatMap({ $0.unsuccessful(after: $0.mendedUpTo) }
-            ),
-                let step = ledgers[index].primary.state[id]
-            {
-                guard rest > 0, mayRunAgain(step), !ledgers[index].primary.isCongested else { return false }
-                rest -= 1
-                ledgers[index].workflows[root]?.change(group: name) { $0.mendedUpTo = id }
-                runAgain(step, after: [], in: index, at: now, timestamp)
-            }
-        }
-        return true
-    }
-
-    private func mayRunAgain(_ step: TaskRecord) -> Bool { isTellable(step) && !step.owesCallback }
-
-    private mutating func runAgain(
-        _ step: TaskRecord, after undone: Set<TaskID>, in index: Int, at now: Instant, _ timestamp: Timestamp
-    ) {
-        let stale = zip(step.spec.dependencies.parents, step.parents).filter { parent, outcome in
-            outcome?.end == .completed
-                && (undone.contains(parent) || ledgers[index].primary.state.status(of: parent)?.isFinal == false)
-        }
-        if !stale.isEmpty { amend(step.id, Amendment(staleParents: stale.map(\.0)), in: index) }
-        retry(step, in: index, at: now, timestamp)
-    }
-
-    /// The steps that a compensation has undone since they completed, and all that came after these.
-    private static func undone(among members: [TaskRecord]) -> Set<TaskID> {
-        var ends: [TaskID: Int64] = [:]
-        var children: [TaskID: [TaskID]] = [:]
-        for step in members where step.spec.workflow?.isStep == true {
-            if step.status == .completed { ends[step.id] = step.endMilliseconds }
-            for parent in step.spec.dependencies.parents { children[parent, default: []].append(step.id) }
-        }
-        var next = members.compactMap { member -> TaskID? in
-            guard case .compensation(let step)? = member.spec.workflow?.role, member.status == .completed,
-                let end = ends[step], end < member.endMilliseconds
-            else { return nil }
-            return step
-        }
-        var undone: Set<TaskID> = []
-        while let step = next.popLast() {
-            if undone.insert(step).inserted { next += children[step] ?? [] }
-        }
-        return undone
     }
 
     // MARK: Keeping what can be mended
@@ -177,15 +112,6 @@ extension TaskOwner {
         if let record = ledgers[index].primary.state[root], record.status.isFinal { mayGo(record, in: index) }
     }
 
-    /// The oldest of each ledger, if its `result_ttl` is over.
-    mutating func giveUpOldMendable(wallClock: Timestamp) {
-        for index in ledgers.indices {
-            guard let root = ledgers[index].mendable.oldest.flatMap({ ledgers[index].primary.state[$0] }),
-                wallClock.milliseconds - root.endMilliseconds > Int64(clamping: root.spec.resultTTL)
-            else { continue }
-            giveUpMending(root.id, in: index)
-        }
-    }
 }
 
 /// Workflows that have failed, and whose tasks are kept.
@@ -220,17 +146,6 @@ struct MendableWorkflows: Sendable {
         defer { self = MendableWorkflows() }
         return kept.map(\.key)
     }
-}
-
-extension TaskOwner.Roster {
-    fileprivate mutating func endMending() {
-        areMembersMended = false
-        for place in groups.indices { groups[place].mendedUpTo = nil }
-    }
-}
-
-extension TaskRecord {
-    fileprivate var endMilliseconds: Int64 { finishedAt?.milliseconds ?? 0 }
 }
 
 extension Limits {

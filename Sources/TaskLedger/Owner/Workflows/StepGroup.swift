@@ -32,8 +32,6 @@ struct StepGroup: Sendable {
     private var running = SortedChunks<TaskID>()  // Bound: `members`.
     private var failed = SortedChunks<TaskID>()  // Bound: `members`.
     private var cancelled = SortedChunks<TaskID>()  // Bound: `members`.
-    /// While the workflow is being mended: up to this one they were looked at.
-    var mendedUpTo: TaskID?
 
     init(name: String) { self.name = name }
 
@@ -62,11 +60,6 @@ struct StepGroup: Sendable {
     /// One that has ended without success, committed: rather one that has failed than one that was cancelled.
     var failure: TaskID? {
         failed.first { open.place(of: $0) == nil } ?? cancelled.first { open.place(of: $0) == nil }
-    }
-
-    /// The next one that has ended without success.
-    func unsuccessful(after id: TaskID?) -> TaskID? {
-        [failed, cancelled].compactMap { ids in ids.place(after: id).map { ids[$0] } }.min()
     }
 
     func step(_ ref: String) -> TaskID? { refs.place(of: ref).map { refs[$0].id } }

@@ -19,9 +19,9 @@ public import ApusPrimitives
 ///
 /// - Steps wait for each other as any tasks do (`Releasing`). In a workflow a step whose parent fails is cancelled.
 /// - A failure is tolerated if something depends on that step, and all that does needs only some of its parents, or its own
-///   failure is tolerated.
-/// - The end of a step is later than all ends before it in the workflow, whatever the clocks of its owners say: their
-///   order is that of the ledger.
+///   failure is tolerated. In a group it is tolerated if every step that waits for the group has `wait_at_most`.
+/// - No end is earlier than one before it in the workflow, whatever the clocks of its owners say. Compensations are ordered by
+///   these times, so they and the steps that have one end strictly later.
 /// - A compensation and a callback wait for tasks that have ended (the step; the last steps), so they get their results, and
 ///   start when their acceptance is committed. One that a deposed primary had accepted, and could not commit, is not adopted:
 ///   its successor decides by itself. A compensation that fails for good does not stop the others; the workflow's error names
@@ -38,8 +38,8 @@ extension TaskOwner {
         var open: Set<TaskID> = []  // Bound: `members`.
         /// Milliseconds, of the latest end.
         var latestEnd = Int64.min
-        /// While it is being mended: the members are done.
-        var areMembersMended = false
+        /// Set while its steps are being restarted.
+        var retry: WorkflowRetry?
         /// Ascending by name; at most `Limits.workflowGroups`.
         var groups: [StepGroup] = []
 
@@ -98,6 +98,7 @@ extension TaskOwner {
             ledgers[index].storedWorkflows.remove(id)
             ledgers[index].mendable.remove(id)
             letGoOfSteps(of: id, in: index)
+            ledgers[index].expirations.releaseSteps(of: id)
         } else if let record = ledgers[index].primary.state[id] {
             ledgers[index].workflows[root]?.remove(record)
         }
@@ -123,11 +124,13 @@ extension TaskOwner {
         }
     }
 
-    /// When a step ends, for all to see: later than those that ended before.
+    /// The end time to record for a task, in the order of its workflow's entries.
     func endTime(of record: TaskRecord, in index: Int, _ timestamp: Timestamp) -> Timestamp {
         guard let part = record.spec.workflow else { return timestamp }
         let latest = ledgers[index].workflows[part.workflow]?.latestEnd ?? .min
-        return Timestamp(milliseconds: max(timestamp.milliseconds, latest &+ 1))
+        let isCompensation = if case .compensation = part.role { true } else { false }
+        let isOrdered = isCompensation || part.compensation != nil && (record.attempts > 0 || record.spec.isWait)
+        return Timestamp(milliseconds: max(timestamp.milliseconds, latest &+ (isOrdered ? 1 : 0)))
     }
 
     /// Whether the record has to stay, since a workflow is looked at by it.
@@ -177,7 +180,7 @@ extension TaskOwner {
             let tolerated = toleratedFailures(steps)
             let failed =
                 steps.filter { hasEnded($0) && $0.status != .completed && !tolerated.contains($0.id) }
-                + owner.groupFailures(of: root, in: index)
+                + owner.groupFailures(of: root, in: index).filter { !isTolerated(inGroup: $0, steps) }
             var isStopping = record.failedBy != nil || record.isCancelRequested
             if !isStopping, plan.stopsOnFailure, let first = failed.min(by: { ends($0, before: $1) }) {
                 owner.record(.workflowFailing(root, by: first.id, at: timestamp), in: index)
@@ -185,8 +188,7 @@ extension TaskOwner {
             }
             if isStopping {
                 for step in steps where !step.status.isFinal && step.lease == nil {
-                    let at = owner.endTime(of: step, in: index, timestamp)
-                    owner.record(.cancelled(step.id, at: at), in: index, then: .ended(step.id))
+                    owner.terminate(step, as: .cancelled, in: index, timestamp)
                 }
                 owner.cancelGroups(of: root, in: index, timestamp)
             } else {
@@ -203,6 +205,11 @@ extension TaskOwner {
 
         private func ends(_ a: TaskRecord, before b: TaskRecord) -> Bool {
             (a.finishedAt?.milliseconds ?? .max, a.id) < (b.finishedAt?.milliseconds ?? .max, b.id)
+        }
+
+        private func isTolerated(inGroup failed: TaskRecord, _ steps: [TaskRecord]) -> Bool {
+            let joins = steps.compactMap(\.spec.join).filter { $0.group == failed.spec.group }
+            return !joins.isEmpty && joins.allSatisfy { $0.patience != nil && $0.onFailure == .run }
         }
 
         private func toleratedFailures(_ steps: [TaskRecord]) -> Set<TaskID> {
@@ -276,7 +283,10 @@ extension TaskOwner {
                 retry: followUp.retry, timeout: followUp.timeout,
                 dependencies: TaskDependencies(parents: parents, onFailure: .run))
             spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
-            spec.round = (owner.ledgers[index].primary.state[root]?.run ?? 1) - 1
+            let workflow = owner.ledgers[index].primary.state[root]
+            spec.round = (workflow?.run ?? 1) - 1
+            // It holds copies of its parents' results.
+            spec.resultTTL = min(spec.resultTTL, workflow?.spec.resultTTL ?? .max)
             if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
                 spec.join = TaskSpec.Join(group: nil, onFailure: .run)
             }
@@ -314,8 +324,13 @@ extension TaskOwner {
                     message: message ?? "it was cancelled", isRetryable: false)
             let at = owner.endTime(of: record, in: index, timestamp)
             // The tasks of a message have nothing to do with each other: each is run again by itself.
-            let isMendable = status == .failed && !members.contains(where: \.spec.isOfMessage)
-            let steps = isMendable ? owner.stepCount(of: record, in: index) : 0
+            // A nested workflow that was cancelled continues when its starting task is retried.
+            let isMendable =
+                status == .failed && !members.contains(where: \.spec.isOfMessage)
+                || status == .cancelled && record.spec.startingTask != nil
+            // The retry of a failed callback reads the results of the steps.
+            let keepsSteps = isMendable || members.contains { $0.isLetter && $0.spec.hasPagedParents }
+            let steps = keepsSteps ? owner.stepCount(of: record, in: index) : 0
             owner.record(.workflowEnded(root, status, failure, at: at, steps: steps), in: index, then: .ended(root))
         }
     }

@@ -1,0 +1,132 @@
+import ApusPrimitives
+
+/// Progress of the retry of one workflow, which may have too many steps for one turn of the loop.
+///
+/// A step is *stale* if a compensation has undone it, if it depends on a stale step, or if it waits for a group with one.
+///
+/// 1. `marking` finds the stale steps.
+/// 2. `restarting` starts a new run of each stale or unsuccessful step. It removes the steps that a stale step had added, because
+///    its next run adds its own, and failed compensations and callbacks, which must not run in the new run of the workflow.
+/// 3. The undone steps restart last. Until then a new owner, which starts over, derives the same stale steps from them.
+struct WorkflowRetry: Sendable {
+    fileprivate enum Phase {
+        case marking
+        case restarting
+        case restartingUndone
+    }
+
+    fileprivate var phase: Phase
+    fileprivate var cursor: TaskID?
+    /// The tasks outside of groups.
+    fileprivate var members = SortedChunks<TaskID>()  // Bound: `Roster.members`.
+    /// Ordered by their ends. The latest restarts first.
+    fileprivate var undone: [TaskID]
+    fileprivate var stale: Set<TaskID>  // Bound: steps of the workflow.
+    fileprivate var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
+    fileprivate var obsolete: Set<TaskID> = []  // Bound: steps of the workflow.
+    /// A step may depend on one with a greater id, so marking repeats until a pass finds nothing new.
+    fileprivate var hasMarked = false
+
+    /// - Parameter members: the tasks outside of groups, of all runs.
+    fileprivate init(members: [TaskRecord]) {
+        var ends: [TaskID: Timestamp] = [:]
+        for member in members {
+            self.members.insert(member.id)
+            if member.status == .completed { ends[member.id] = member.finishedAt }
+        }
+        let compensated = members.compactMap { member -> (end: Timestamp, step: TaskID)? in
+            guard case .compensation(let step)? = member.spec.workflow?.role, let undoneAt = ends[member.id],
+                let end = ends[step], end < undoneAt
+            else { return nil }
+            return (end, step)
+        }
+        undone = compensated.sorted { $0 < $1 }.map(\.step)
+        stale = Set(undone)
+        phase = undone.isEmpty ? .restarting : .marking
+    }
+
+    fileprivate mutating func mark(_ step: TaskRecord, in state: LedgerState) {
+        let before = stale.count + obsolete.count
+        if let adder = step.spec.addedBy, stale.contains(adder) || !state.has(adder) { obsolete.insert(step.id) }
+        if obsolete.contains(step.id) || step.spec.dependencies.parents.contains(where: stale.contains)
+            || step.spec.join?.group.map(staleGroups.contains) == true
+        {
+            stale.insert(step.id)
+            if let group = step.spec.group { staleGroups.insert(group) }
+        }
+        if stale.count + obsolete.count > before { hasMarked = true }
+    }
+
+    fileprivate mutating func endPass() {
+        if phase == .restarting { phase = .restartingUndone } else if !hasMarked { phase = .restarting }
+        (cursor, hasMarked) = (nil, false)
+    }
+}
+
+extension TaskOwner {
+    /// Continues the retry of a workflow for one turn.
+    ///
+    /// - Returns: whether all steps are handled.
+    mutating func restartSteps(of root: TaskID, in index: Int, at now: Instant, _ timestamp: Timestamp) -> Bool {
+        var retry =
+            ledgers[index].workflows[root]?.retry.take()
+            ?? WorkflowRetry(
+                members: (ledgers[index].workflows[root]?.members ?? []).sorted().compactMap {
+                    ledgers[index].primary.state[$0]
+                })
+        // Writing an entry costs about four times as much as reading a record.
+        var budget = settings.tasksPerStep
+        while budget > 0, !ledgers[index].primary.isCongested {
+            let isLastPhase = retry.phase == .restartingUndone
+            guard let id = isLastPhase ? retry.undone.last : nextTask(of: root, retry, in: index) else {
+                if isLastPhase { return true }
+                retry.endPass()
+                continue
+            }
+            budget -= 1
+            if let task = ledgers[index].primary.state[id] {
+                if retry.phase == .marking {
+                    if task.spec.workflow?.isStep == true { retry.mark(task, in: ledgers[index].primary.state) }
+                } else if needsChange(task, retry) {
+                    guard isTellable(task), !task.owesCallback else { break }
+                    budget -= 3
+                    restartOrRemove(task, retry, in: index, at: now, timestamp)
+                }
+            }
+            if isLastPhase { retry.undone.removeLast() } else { retry.cursor = id }
+        }
+        ledgers[index].workflows[root]?.retry = retry
+        return false
+    }
+
+    private func nextTask(of root: TaskID, _ retry: WorkflowRetry, in index: Int) -> TaskID? {
+        let lists = [retry.members] + (ledgers[index].workflows[root]?.groups.map(\.members) ?? [])
+        return lists.compactMap { ids in ids.place(after: retry.cursor).map { ids[$0] } }.min()
+    }
+
+    private func needsChange(_ task: TaskRecord, _ retry: WorkflowRetry) -> Bool {
+        guard task.status.isFinal else { return false }
+        guard task.spec.workflow?.isStep == true else { return task.isLetter }
+        guard task.status == .completed, retry.phase == .restarting else { return true }
+        let isUndone = task.spec.workflow?.compensation != nil && retry.undone.contains(task.id)
+        return retry.obsolete.contains(task.id) || retry.stale.contains(task.id) && !isUndone
+    }
+
+    private mutating func restartOrRemove(
+        _ task: TaskRecord, _ retry: WorkflowRetry, in index: Int, at now: Instant, _ timestamp: Timestamp
+    ) {
+        guard task.spec.workflow?.isStep == true, !retry.obsolete.contains(task.id) else {
+            return discard(task, in: index)
+        }
+        // A parent in a later run may have completed again already, with another result than the one recorded here.
+        let outdated = zip(task.spec.dependencies.parents, task.parents).filter { parent, outcome in
+            guard outcome?.end == .completed, !retry.obsolete.contains(parent) else { return false }
+            return retry.stale.contains(parent)
+                || ledgers[index].primary.state.tasks.look(parent) {
+                    $0.run > 1 && $0.spec.workflow?.workflow == task.spec.workflow?.workflow
+                } == true
+        }
+        if !outdated.isEmpty { amend(task.id, Amendment(staleParents: outdated.map(\.0)), in: index) }
+        startNewRun(of: task, timing: task.timingInWorkflow(at: now), in: index, at: now, timestamp)
+    }
+}

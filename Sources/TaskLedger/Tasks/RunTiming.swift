@@ -1,0 +1,44 @@
+public import ApusPrimitives
+
+/// The start time and deadline of a new run. This is everything in which the routes to a retry differ.
+///
+/// | | a task retried alone | a step retried with its workflow |
+/// | --- | --- | --- |
+/// | id, spec, checkpoint, history, results of completed parents | kept | kept, except results that were undone |
+/// | attempts, failures, interruptions, result, error, cancel request | reset | reset |
+/// | parents that did not complete, and signals | looked up again | looked up again |
+/// | place in the queue | as if submitted now | as if submitted now |
+/// | start time | now | kept if the step never started |
+/// | deadline | none | kept if the step never started and has not expired |
+/// | `expires_in` of an approval | none | counts again from the step's turn |
+public struct RunTiming: Hashable, Sendable {
+    public var due: Instant?
+    public var expires: Instant?
+    /// The new `TaskSpec.expiry`.
+    public var expiry: UInt64?
+
+    public init(due: Instant? = nil, expires: Instant? = nil, expiry: UInt64? = nil) {
+        self.due = due
+        self.expires = expires
+        self.expiry = expiry
+    }
+}
+
+extension TaskRecord {
+    /// The timing of this step's next run when its workflow is retried.
+    func timingInWorkflow(at now: Instant) -> RunTiming {
+        guard !spec.isWait else { return RunTiming(expiry: responseWindow ?? spec.expiry) }
+        guard attempts == 0 else { return RunTiming() }
+        let due = requestedStart.flatMap { $0 > now ? $0 : nil }
+        return status == .expired ? RunTiming(due: due) : RunTiming(due: due, expires: expires, expiry: spec.expiry)
+    }
+
+    /// The start time from the submission or the latest change. `due` itself is cleared when a task ends.
+    private var requestedStart: Instant? {
+        for step in history.steps.reversed() {
+            if case .changed = step.kind { return step.due }
+            if step.kind == .retried { return step.due }
+        }
+        return run == 1 && spec.delay > 0 ? enqueuedAt + .milliseconds(Int64(clamping: spec.delay)) : nil
+    }
+}

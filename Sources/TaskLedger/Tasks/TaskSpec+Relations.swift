@@ -1,0 +1,60 @@
+public import ApusPrimitives
+
+/// A signal that a task depends on, and the task that currently represents the signal.
+public struct SignalParent: Hashable, Sendable {
+    public var name: String
+    public var task: TaskID
+
+    public init(name: String, task: TaskID) {
+        self.name = name
+        self.task = task
+    }
+}
+
+/// Durable links from a task to the signals, steps and workflows that a retry or cancellation must consider.
+extension TaskSpec {
+    /// Which workflow can run compensations that make it unsafe to retry a step alone.
+    public enum Saga: UInt8, Sendable, CaseIterable {
+        case ownWorkflow = 1
+        /// The step's workflow is nested in one that has compensations.
+        case outerWorkflow
+    }
+
+    /// Earlier versions pass these fields on without reading them.
+    struct Relations: Omissible {
+        var addedBy: TaskID?
+        var saga: Saga?
+        var signalParents: [SignalParent] = []
+
+        var cost: Int { signalParents.reduce(64) { $0 + 32 + $1.name.utf8.count } }
+    }
+
+    /// The step that added this one to the workflow.
+    public var addedBy: TaskID? {
+        get { relations.addedBy }
+        set { relations.addedBy = newValue }
+    }
+
+    /// Stored in each step, because its dead letter outlives the workflow's record.
+    public var saga: Saga? {
+        get { relations.saga }
+        set { relations.saga = newValue }
+    }
+
+    /// The dependencies that are signals. See `Signals`.
+    public var signalParents: [SignalParent] {
+        get { relations.signalParents }
+        set { relations.signalParents = newValue }
+    }
+
+    /// The idempotency key under which a run of an `apus.workflow` task submits its workflow.
+    public static func nestedWorkflowKey(of task: TaskID, run: UInt32) -> String { "\(nestedType)/\(task)/\(run)" }
+
+    /// For a nested workflow, the `apus.workflow` task that started it.
+    public var startingTask: TaskID? {
+        guard isWorkflow, let parts = idempotency?.key.split(separator: "/"), parts.count == 3,
+            parts[0] == Self.nestedType
+        else { return nil }
+        return TaskID(String(parts[1]))
+    }
+}
