@@ -22,7 +22,7 @@ extension TestCluster: Cluster {
         case ("POST", "tasks", 2) where steps[1] == "batch": return try submitAll(body)
         case ("POST", "tasks", 3) where steps[2] == "complete" || steps[2] == "fail":
             return try answer(try index(of: steps[1]), isFailure: steps[2] == "fail", body)
-        case ("POST", "signals", 2): return try signal(steps[1].removingPercentEncoding ?? steps[1], body)
+        case ("POST", "signals", 2): return try signal(steps[1].removingPercentEncoding ?? steps[1], body, path)
         case ("POST", "files", 1): return try store(body, path)
         case ("GET", "files", 2): return try file(steps[1])
         case ("POST", "leases", 3): return try note(body, of: steps[1])

@@ -55,6 +55,7 @@ extension TestCluster {
         let last = tasks[index]
         let isFresh = last.isOpen && last.attempt == 0
         if unique.onRepeat == "keep" {
+            if last.status == .cancelled || last.status == .expired { return nil }
             switch unique.until {
             case .text("end"): return last.isOpen ? last.id : nil
             case .integer(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
@@ -66,13 +67,14 @@ extension TestCluster {
         if unique.onRepeat == "replace" {
             tasks[index].submission.payload = payload
             tasks[index].due = min(task.due, own.atMost.map { last.submittedAt + .seconds($0) } ?? task.due)
-            tasks[index].expiry = task.expiry ?? last.expiry
+            tasks[index].expiry = task.expiry
             return last.id
         }
         guard case .array(let elements) = last.submission.payload, elements.count < own.size ?? .max,
             unique.align == nil || task.due <= last.due
         else { return nil }
         tasks[index].submission.payload = .array(elements + [payload])
+        tasks[index].expiry = task.expiry.flatMap { new in last.expiry.map { max($0, new) } }
         if elements.count + 1 == own.size { tasks[index].due = time }
         return last.id
     }

@@ -28,9 +28,16 @@ extension TestCluster {
         return task.id
     }
 
-    func signal(_ name: String, _ value: Data) throws -> Data {
+    /// `?ttl`; nil if the path has none.
+    private static func lifetime(in path: String) -> Duration? {
+        URLComponents(string: path)?.queryItems?.first { $0.name == "ttl" }?.value.flatMap { Int($0) }.map {
+            .seconds($0)
+        }
+    }
+
+    func signal(_ name: String, _ value: Data, _ path: String) throws -> Data {
         let index = try index(of: try task(ofSignal: name))
-        if tasks[index].isOpen { signals[name]?.until = time + Self.signalMemory }
+        if tasks[index].isOpen { signals[name]?.until = time + (Self.lifetime(in: path) ?? Self.signalMemory) }
         return try answer(index, isFailure: false, Data(#"{"result":"#.utf8) + value + Data("}".utf8))
     }
 
@@ -61,9 +68,8 @@ extension TestCluster {
         guard content.count <= Self.fileBytes else {
             throw Refused(status: 413, detail: "a file may have \(Self.fileBytes) bytes")
         }
-        let ttl = URLComponents(string: path)?.queryItems?.first { $0.name == "ttl" }?.value.flatMap { Int($0) }
         let id = UUID().uuidString.lowercased()
-        files[id] = (content, time + .seconds(ttl ?? 86_400))
+        files[id] = (content, time + (Self.lifetime(in: path) ?? .seconds(86_400)))
         return try JSONEncoder().encode(["id": id])
     }
 

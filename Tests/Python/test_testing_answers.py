@@ -204,6 +204,12 @@ REQUESTS = {
             [step("a", group="g", depends_on=["b"]), step("b", after_group="g")], [step("a", task_type="apus.wait", after_group="g")])),
         ("POST", "/api/workflows", {"tasks": [step(f"{n}") for n in range(1000)], "more": True}),
         *(task(task_type="apus.workflow", payload=value) for value in (7, {"tasks": [7]}, {"tasks": [step("a")], "more": True}))],
+    "a retry by filter": [
+        ("POST", "/api/workflows", {"tasks": [
+            step("pay", compensate={"task_type": "echo"}), step("ship", task_type="fail", queue="orders", max_retries=0, depends_on=["pay"]),
+            step("later", delay=600, depends_on=["ship"])]}), get("/api/workflows/#0?until=over"),
+        ("POST", "/api/dead-letters/retry", {"ids": ["#2"]}), get("/api/workflows/#0?until=over"), get("/api/tasks/#1"),
+        ("POST", "/api/signals/brief?ttl=0", 1), ("POST", "/api/signals/brief?ttl=60", 1)],
     "mending": [
         ("POST", "/api/workflows", {"on_failure": {"task_type": "noop"}, "tasks": [
             step("pay", compensate={"task_type": "noop"}), step("send", task_type="fail", max_retries=0, depends_on=["pay"])]}),

@@ -1345,7 +1345,9 @@ class Definition:
         bound.apply_defaults()
         settled = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
         if isinstance(unique := settled.get("unique"), dict) and callable(unique.get("key")):
-            settled["unique"] = unique | {"key": unique["key"](*bound.args, **bound.kwargs)}
+            settled["unique"] = unique | {"key": _literal_key(unique["key"](*bound.args, **bound.kwargs))}
+        elif callable(options.get("unique")):
+            settled["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
         self._check_unique(settled)
         return Call(self, payload, _options(settled), size, promised)
 
@@ -1967,6 +1969,11 @@ def _quoted(text: str) -> str:
     return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in _text(text).encode()) + '"'
 
 
+def _literal_key(key: typing.Any) -> typing.Any:
+    """A computed unique key is data: its braces are escaped, so that a node does not read it as a template."""
+    return key.replace("%", "%25").replace("{", "%7B") if isinstance(key, str) and "{{" in key else key
+
+
 def _segment(name: typing.Any) -> str:
     """An id or a name as one part of a path. It may come from a stranger, as from the URL of a page."""
     text = f"{_option(name)}"
@@ -2172,9 +2179,10 @@ class _Steps:
         """The same with a failure."""
         return bool((await self.call("POST", f"/api/tasks/{_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
 
-    async def signal(self, name: str, value: typing.Any = True) -> bool:
-        """Gives a signal its value, for tasks that wait for it now or within a week. False: it had one before, which stays."""
-        return bool((await self.call("POST", f"/api/signals/{_segment(name)}", value))["recorded"])
+    async def signal(self, name: str, value: typing.Any = True, *, ttl: _Duration | None = None) -> bool:
+        """Gives a signal its value, for tasks that wait for it now or within `ttl` (a week). False: it had one before, which stays."""
+        query = "" if ttl is None else f"?ttl={math.ceil(_option(ttl))}"
+        return bool((await self.call("POST", f"/api/signals/{_segment(name)}{query}", value))["recorded"])
 
     async def upload(
         self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: _Duration | None = None,

@@ -83,13 +83,17 @@ class Answering:
             self.stop(task)
         return is_over
 
-    def retry(self, task: Task, payload: str | None = None, *, with_workflow: bool = False) -> None:
+    def retry(self, task: Task, payload: str | None = None) -> None:
         workflow = self.workflows.all.get(task.workflow or "")
-        is_failed_step = with_workflow and task.role == "step" and not task.is_open and task.status != "completed"
+        is_failed_step = task.role == "step" and not task.is_open and task.status != "completed"
         if workflow and is_failed_step and not workflow.is_message and (
                 workflow.status == "failed" or workflow.on_task_failure == "pause" and workflow.status in ("running", "paused")):
             mend(self.ledger, workflow, {task.ref: payload} if payload else {})
             return self.workflows.advance(workflow)
         if workflow and (task.role == "root" or workflow.root.is_open):
-            raise Problem("wrong-state", f"task {task.id} is a workflow, or belongs to one that is not over: submit it again", id=task.id)
+            raise Problem("wrong-state", f"task {task.id} is a workflow, or a step that cannot be changed without its workflow: "
+                                         "retry or cancel the workflow", id=task.id)
+        if workflow and is_failed_step and workflow.status != "completed" and any(step.compensation for step in workflow.steps):
+            raise Problem("wrong-state", f"task {task.id} cannot run alone, because compensations may have undone the steps before it: "
+                                         "submit the workflow again", id=task.id)
         self.ledger.retry(task, payload)

@@ -8,6 +8,7 @@ import typing
 
 import apus
 
+from .mending import mend
 from .problems import JSON, Problem
 from .records import NESTED
 from .routes import Routes
@@ -86,17 +87,24 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
 
 
 def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
+    # As it came: no codec has read it.
+    payload = routes.ledger.tasks[context.id].spec.payload
     if not context.awaited:
+        earlier = routes.workflows.nested.get((context.id, payload))
         try:
-            # As it came: no codec has read it.
-            _, accepted = routes.POST_workflows({}, json.loads(routes.ledger.tasks[context.id].spec.payload))
+            if not earlier:
+                earlier = routes.workflows.nested[context.id, payload] = routes.workflows.all[routes.POST_workflows({}, json.loads(payload))[1]["id"]]
+            elif earlier.status in ("failed", "cancelled"):
+                mend(routes.ledger, earlier, {}, is_nested=True)
+                routes.workflows.advance(earlier)
         except Problem as problem:
             raise apus.Failure(f"{problem}", type="workflow_refused", retryable=problem.status != 422) from None
-        raise apus.Later(task=accepted["id"])
+        raise apus.Later(task=earlier.root.id)
     inner = context.awaited[-1]
     if inner["status"] != "completed":
         cause = f": {inner['error']['message']}" if inner["error"] else ""
         raise _wrong(f"workflow {inner['id']} is {inner['status']}{cause}", "workflow_failed")
+    routes.workflows.nested.pop((context.id, payload), None)
     steps = routes.workflows.all[inner["id"]].steps
     needed = {id for step in steps for id in step.spec.depends_on}
     return {"workflow": inner["id"], "results": {

@@ -171,7 +171,7 @@ class Cluster:
         workflow = self._routes.workflows.all.get(task.workflow or "")
 
         def add(tasks: list[JSON]) -> JSON:
-            document = self._routes.extend(typing.cast(typing.Any, workflow), {"tasks": tasks})
+            document = self._routes.extend(typing.cast(typing.Any, workflow), {"tasks": tasks, "added_by": id})
             return {known["ref"]: known["id"] for known in document["tasks"]}
 
         return (task.ref, add) if workflow else None

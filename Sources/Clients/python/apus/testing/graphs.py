@@ -16,7 +16,7 @@ from .submissions import NO_KEY, Defaults, Submission, is_id
 _TASKS = 1000
 _DEPENDENCIES = 100
 GROUPS, GROUPED_STEPS = 32, 100_000
-GROUP_RULE = f"a workflow may have {GROUPS} groups, with {GROUPED_STEPS} steps in all"
+GROUP_RULE = f"a workflow may have 1000 steps outside of groups, and {GROUPS} groups with {GROUPED_STEPS} steps in all"
 _MEMBERS = (
     "name", "tasks", "chain", "gather", "on_task_failure", "on_success", "on_failure", "always", "idempotency_key", "idempotency_window",
     "callback_url", "more")
@@ -59,15 +59,16 @@ class Graph:
         self.on_task_failure = "stop"
         #: More parts follow; this one is the last.
         self.has_more = self.is_last = False
+        self.added_by: str | None = None
         self.callbacks: dict[str, Spec] = {}
         self.steps: list[Step] = []
         self.meaning = written(body)
         last: Step | None = None
         if isinstance(body, dict):
             given = {name: value for name, value in body.items() if value is not None}
-            for name, value, place in self.reader.members(given, _MEMBERS if known is None else (*_MEMBERS, "last")):
-                if known is not None and name not in ("tasks", "last"):
-                    self.reader.report(place, 'a workflow that exists takes "tasks" and "last", nothing else')
+            for name, value, place in self.reader.members(given, _MEMBERS if known is None else (*_MEMBERS, "last", "added_by")):
+                if known is not None and name not in ("tasks", "last", "added_by"):
+                    self.reader.report(place, 'a workflow that exists takes only "tasks", "last" and "added_by"')
                 elif name == "gather":
                     last = self._step(value, place, "gather") if self.reader.a(dict, value, place, "an object") else None
                 else:
@@ -91,6 +92,8 @@ class Graph:
             self.on_task_failure = reader.word(value, place, ["stop", "continue", "pause"]) or "stop"
         elif name == "more":
             self.has_more = bool(reader.boolean(value, place))
+        elif name == "added_by":
+            self.added_by = reader.string(value, place)
         elif name == "last":
             self.is_last = bool(reader.boolean(value, place))
         elif name == "idempotency_key":

@@ -7,7 +7,7 @@ import typing
 from .fields import Reader
 from .ledger import Ledger
 from .problems import Problem, written
-from .records import PAYLOAD_BYTES, Task
+from .records import PAYLOAD_BYTES, WAIT, Task
 from .workflows import Workflow
 
 _MENDS = 100
@@ -38,10 +38,10 @@ def new_payloads(body: typing.Any) -> dict[str, str]:
     return payloads
 
 
-def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str]) -> None:
+def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str], *, is_nested: bool = False) -> None:
     root, steps = workflow.root, workflow.steps
     failed = {step.ref: step for step in steps if not step.is_open and step.status != "completed"}
-    if not root.is_open and root.status != "failed":
+    if not root.is_open and root.status != "failed" and not (is_nested and root.status == "cancelled"):
         raise Problem("already-finished", f"workflow {root.id} is {root.status}: submit it again", id=root.id)
     if root.is_open and (not failed or workflow.status not in ("running", "paused")):
         raise Problem("wrong-state", f"workflow {root.id} has no failed step, or is undoing its steps: ask when it has ended", id=root.id)
@@ -52,12 +52,17 @@ def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str]) -> None:
     for ref, payload in payloads.items():
         failed[ref].spec.payload = payload
     undone = _undone(workflow)
+    obsolete = {id for id, adder in workflow.added_by.items() if adder in undone}
+    steps = [step for step in steps if step.id not in obsolete]
+    workflow.groups = {name: [step for step in members if step.id not in obsolete] for name, members in workflow.groups.items()}
+    for task in workflow.tasks:
+        task.is_purged |= task.status == "failed" and (task.id in obsolete or task.role != "step")
     again = [step for step in steps if step.ref in failed or step.id in undone and not step.is_open]
     ids = {step.id for step in again}
     workflow.tasks, workflow.failed_by, workflow.broken = steps, None, {}
-    workflow.ended = [task for task in workflow.ended if task.role == "step" and task.id not in ids]
+    workflow.ended = [task for task in workflow.ended if task.role == "step" and task.id not in ids and task.id not in obsolete]
     for task in (root, *again):
-        ledger.renew(task)
+        _renew(ledger, task)
         task.parents = {id: end for id, end in task.parents.items() if id not in ids}
         if task.spec.group:
             workflow.open[task.spec.group].add(task.id)
@@ -66,11 +71,25 @@ def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str]) -> None:
         ledger.go_on(step)
 
 
+def _renew(ledger: Ledger, task: Task) -> None:
+    """A step that never started keeps its start time and its deadline, and an approval its `expires_in`."""
+    had_turn, has_expired, expires, expiry = task.attempt > 0, task.status == "expired", task.expires, task.spec.expiry
+    ledger.renew(task)
+    if task.spec.task_type == WAIT:
+        task.spec.expiry = expiry
+    elif not had_turn:
+        task.due = task.created_at + task.spec.delay if task.created_at + task.spec.delay > ledger.now else None
+        if not has_expired:
+            task.expires, task.spec.expiry = expires, expiry
+            ledger.follow(task)
+
+
 def _undone(workflow: Workflow) -> set[str]:
-    """The steps that a compensation has undone, and those outside of groups that came after these."""
+    """The steps that a compensation has undone, and all that came after these."""
     children: dict[str, list[Task]] = {}
     for step in workflow.steps:
-        for parent in () if step.spec.group else step.spec.depends_on:
+        members = [member.id for member in workflow.groups.get(step.spec.after_group or "", [])]
+        for parent in (*step.spec.depends_on, *members, workflow.added_by.get(step.id, "")):
             children.setdefault(parent, []).append(step)
     left = [task.undoes for task in workflow.tasks if task.undoes and task.status == "completed"]
     undone: set[str] = set()

@@ -172,8 +172,15 @@ class SearchRoutes(Answering):
             raise Problem.of(reader.errors, "filter")
         letters = {task.id: task for task in self._letters({name: filters[name] for name in ("queue", "task_type") if name in filters}, filters)}
         chosen = given.get("ids", list(letters))
+        rejected = []
         for id in chosen:
-            if id in letters:
-                do(letters[id])
-        skipped = [id for id in chosen if id not in letters]
-        return 200, {"action": action, "count": len(chosen) - len(skipped), "left": 0, "missing": [], "skipped": skipped, "id": None}
+            # The retry of a workflow restarts all of its failed steps.
+            if id in letters and letters[id].status == "failed" and not letters[id].is_purged:
+                try:
+                    do(letters[id])
+                except Problem:
+                    rejected.append(id)
+        count = sum(id in letters for id in chosen) - len(rejected)
+        skipped = [id for id in chosen if id not in letters or id in rejected] if "ids" in given else []
+        return 200, {"action": action, "count": count, "left": 0, "rejected": 0 if "ids" in given else len(rejected), "missing": [],
+                     "skipped": skipped, "id": None}

@@ -103,7 +103,7 @@ class TaskRoutes(Answering):
         payload = new_payload(body, reader) if isinstance(body, dict) else None
         if reader.errors:
             raise Problem.of(reader.errors, "retry")
-        self.retry(task, payload, with_workflow=True)
+        self.retry(task, payload)
         return 200, task.document()
 
     def GET_tasks_x_parents(self, id: str, query: Query, _: typing.Any) -> Answer:

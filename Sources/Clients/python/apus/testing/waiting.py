@@ -26,7 +26,8 @@ class WaitingLedger(Ledger):
         last = last if last and not last.is_cancel_requested and (last.expires is None or last.expires > self.now) else None
         if unique.on_repeat == "keep" and unique.until != "start":
             held = self.bound(("\0", lane))
-            return last if last and unique.until == "end" else self.tasks[held[1]] if held else None
+            holder = self.tasks[held[1]] if held else None
+            return last if last and unique.until == "end" else holder if holder and holder.status not in ("cancelled", "expired") else None
         own = last.spec.unique if last else None
         if not last or not own or last.run > 1 or last.attempt:
             return None
@@ -36,7 +37,7 @@ class WaitingLedger(Ledger):
             return None
         if own.on_repeat == "replace":
             last.spec.payload = spec.payload
-            last.expires = last.expires if spec.expiry is None else self.now + spec.expiry
+            last.expires = None if spec.expiry is None else self.now + spec.expiry
             self._start(last, min(self.now + spec.delay, last.created_at + (_YEAR * 2 if own.at_most is None else own.at_most)))
         elif last.requests >= own.size or unique.window > own.window:
             return None
@@ -45,6 +46,8 @@ class WaitingLedger(Ledger):
             return None
         else:
             last.spec.payload = f"{last.spec.payload[:-1]},{spec.payload[1:]}"
+            last.expires = None if spec.expiry is None or last.expires is None else max(last.expires, self.now + spec.expiry)
+            self.follow(last)
             if last.requests + 1 == own.size:
                 self._start(last, self.now)
         last.requests += 1

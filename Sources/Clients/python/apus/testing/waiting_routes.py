@@ -14,6 +14,14 @@ from .records import WAIT, Spec
 _FILE_BYTES = 12_000_000
 
 
+def _lifetime(query: Query, default: int) -> int:
+    """`?ttl`, in seconds."""
+    seconds = query.get("ttl", f"{default}")
+    if not seconds.isdecimal() or not 1 <= int(seconds) <= HORIZON:
+        raise Problem.at("?ttl", f"must be 1...{HORIZON} seconds, got {quoted(seconds)}")
+    return int(seconds)
+
+
 class WaitingRoutes(Answering):
     def POST_tasks_x_complete(self, id: str, query: Query, body: typing.Any) -> Answer:
         return self._answer(id, query, written(self._members(body, "result", "result").get("result")), None)
@@ -42,21 +50,23 @@ class WaitingRoutes(Answering):
         return 200, {"id": task.id, "status": task.status, "recorded": is_recorded}
 
     def POST_signals_x(self, name: str, query: Query, body: typing.Any) -> Answer:
-        self.check(query)
+        self.check(query, "ttl")
+        seconds = _lifetime(query, 7 * DAY)
         if not is_signal(name):
             raise Problem.at("signal", f"{SIGNAL_RULE}, got {quoted(name)}")
-        return self._answer(self.ledger.signal(name, 0).id, {}, written(body), None)
+        task = self.ledger.signal(name, 0)
+        if task.is_open:
+            task.spec.result_ttl = seconds * 1000
+        return self._answer(task.id, {}, written(body), None)
 
     def POST_files(self, query: Query, content: bytes) -> Answer:
         self.check(query, "name", "ttl")
-        seconds, name = query.get("ttl", f"{DAY}"), query.get("name")
-        if not seconds.isdecimal() or not 1 <= int(seconds) <= HORIZON:
-            raise Problem.at("?ttl", f"must be 1...{HORIZON} seconds, got {quoted(seconds)}")
+        seconds, name = _lifetime(query, DAY), query.get("name")
         if name is not None and not 1 <= len(name.encode()) <= KEY_BYTES:
             raise Problem.at("?name", f"must be 1...{KEY_BYTES} bytes, got {len(name.encode())}")
         if len(content) > _FILE_BYTES:
             raise Problem("content-too-large", f"the body may have {_FILE_BYTES} bytes")
-        task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=int(seconds) * 1000, metadata={"name": name} if name else {}))
+        task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}))
         self.ledger.answer(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
         return 201, {
             "id": task.id, "bytes": len(content), "content_type": self.content_type, "expires_at": rfc3339(self.ledger.now + task.spec.result_ttl)}

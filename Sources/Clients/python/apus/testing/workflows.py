@@ -42,6 +42,8 @@ class Workflow:
     broken: dict[str, Task] = dataclasses.field(default_factory=dict)
     #: Its steps are the tasks of a message, of which each is run again by itself.
     is_message: bool = False
+    #: The step that added each step, by id.
+    added_by: dict[str, str] = dataclasses.field(default_factory=dict)
 
     @property
     def steps(self) -> list[Task]:
@@ -108,6 +110,8 @@ class Workflows:
     def __init__(self, ledger: WaitingLedger) -> None:
         self.ledger = ledger
         self.all: dict[str, Workflow] = {}
+        #: The workflow that an `apus.workflow` task has started and not yet completed, by its id and payload.
+        self.nested: dict[tuple[str, str], Workflow] = {}
         ledger.on_told = self._follow_end
 
     def submit(self, graph: Graph) -> tuple[Workflow, bool]:
@@ -135,7 +139,10 @@ class Workflows:
         self._check(graph.steps, {})
         if graph.steps:
             self._check_room(workflow, graph.steps)
+            count = len(workflow.tasks)
             self._add(workflow, graph.steps)
+            if graph.added_by:
+                workflow.added_by |= {step.id: graph.added_by for step in workflow.tasks[count:count + len(graph.steps)]}
         gate = self.ledger.tasks.get(workflow.refs.get(GATE, ""))
         if graph.is_last and gate and gate.is_open:
             self.ledger.answer(gate, "null")
@@ -146,10 +153,8 @@ class Workflows:
         if not workflow.root.is_open or workflow.status != "running" or not any(task.is_open for task in workflow.tasks):
             raise Problem("wrong-state", f"workflow {id} is about to end, or has ended: it takes no more tasks", id=id)
         groups = [spec.group for spec in (*(task.spec for task in workflow.tasks), *(step.spec for step in steps))]
-        if len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
+        if groups.count(None) > _TASKS or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
             raise Problem.at("/tasks", f"{GROUP_RULE}; nothing was added")
-        if groups.count(None) > _TASKS:
-            raise Problem("full", "no node has room for more tasks; try again in 1 seconds")
 
     def _check(self, steps: list[Step], callbacks: dict[str, Spec]) -> None:
         specs = [step.spec for step in steps] + [step.compensation for step in steps if step.compensation] + list(callbacks.values())
@@ -249,6 +254,9 @@ class Workflows:
             for parent in step.spec.depends_on:
                 children.setdefault(parent, []).append(step)
         tolerated: set[str] = set()
+        for group in {step.spec.after_group for step in steps if step.spec.after_group}:
+            if all(step.spec.patience is not None and step.spec.on_group_failure == "run" for step in steps if step.spec.after_group == group):
+                tolerated |= {step.id for step in steps if step.spec.group == group}
         while more := {id for id, mine in children.items() if all(step.spec.needed or step.id in tolerated for step in mine)} - tolerated:
             tolerated |= more
         return tolerated
