@@ -10,8 +10,8 @@ import PackageDescription
 //     Wire  Service  Journal  Registry  TaskExecution  WebServer  WebClient
 //     Peers  APIModel  TaskHandlers
 //     APIReports  Node  Traces
-//     HTTPAPI  Command  Simulation
-//     ApusNode  NodeCommand
+//     HTTPAPI  Command
+//     ApusNode  NodeCommand  Simulation
 //     Program  Simulate
 //
 // Apus, ApusTesting and ApusNode are for programs of users, and alone products: a package that uses this one by its URL loads all that its products are made of.
@@ -130,8 +130,8 @@ let package = Package(
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusWire",
                 "ApusEventLoop", "ApusRegistry",
                 "ApusPeers", "ApusSealing", "ApusPast",
-                "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", collections,
-                logging,
+                "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI",
+                collections, logging,
             ]),
         .executableTarget(
             name: "Simulate",
@@ -145,6 +145,10 @@ let package = Package(
                 "ApusPeers", "ApusJournal",
                 "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulation", "ApusMutator",
             ]),
+        // Features in combination, through the HTTP API of a simulated cluster.
+        tests(
+            "FeatureTests",
+            ["ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulation"]),
 
         room(
             "ApusTaskHandlers",

@@ -55,6 +55,9 @@ struct Simulate: ParsableCommand {
     @Flag(help: "Measure failure detection instead: false deaths, and the time until all know of a death.")
     var membership = false
 
+    @Flag(help: "Compare random client actions with the reference model of tasks and workflows instead. Uses one core.")
+    var model = false
+
     @Flag(help: .hidden)
     var worker = false
 
@@ -76,7 +79,7 @@ struct Simulate: ParsableCommand {
         } catch {
             throw ValidationError("\(error); --options lists what there is")
         }
-        guard mutants, !worker else { return }
+        guard mutants, !worker, !model else { return }
         if SimulationRequest.bugs.isEmpty {
             throw ValidationError("--mutants: this build has no planted bugs; scripts/simulate makes one that has")
         }
@@ -89,10 +92,35 @@ struct Simulate: ParsableCommand {
     /// The bugs to plant.
     private var wanted: [String] { only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs }
 
+    private func findBugs(withModelSeeds seeds: [UInt64]) throws {
+        var areAllFound = !ModelRun.bugs.isEmpty
+        for bug in ModelRun.bugs {
+            ModelRun.plant(bug)
+            let failure = seeds.lazy.compactMap(ModelRun.failure).first
+            print("\(bug): \(failure?.prefix { $0 != "\n" } ?? "NOT FOUND")")
+            areAllFound = areAllFound && failure != nil
+        }
+        guard areAllFound else { throw ExitCode(1) }
+    }
+
+    private func runModel() throws {
+        let all = seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 }
+        if mutants { return try findBugs(withModelSeeds: all) }
+        var failures = 0
+        for seed in all where failures < maxFailures {
+            guard let failure = ModelRun.failure(seed: seed) else { continue }
+            print(failure)
+            failures += 1
+        }
+        guard failures == 0 else { throw ExitCode(1) }
+        print("\(all.count) seeds agree with the model")
+    }
+
     func run() throws {
         if worker { return try Worker.serve() }
         if options { return print(Texts.options) }
         if membership { return MembershipTable().print() }
+        if model { return try runModel() }
         let crew = Crew(jobs: jobs ?? ProcessInfo.processInfo.activeProcessorCount)
         defer { crew.dismiss() }
         let isFine: Bool

@@ -176,6 +176,7 @@ package struct WorldSettings: Sendable {
     /// The queues that nodes take, by their indexes; the others take all.
     package var queues: [Int: [String]] = [:]
     package var scrubInterval = Duration.seconds(30)
+    package var minCopies = 1
     package var links = LinkTuning()
     package var network = NetworkSettings()
     package var disk = DiskSettings()

@@ -1,4 +1,5 @@
 import ApusEventLoop
+package import ApusHTTPAPI
 import ApusJournal
 package import ApusNodeCore
 import ApusPast
@@ -65,7 +66,10 @@ package final class SimulatedNode: @unchecked Sendable {
     /// The composed node; nil while it is down.
     package private(set) var core: NodeCore?
     private(set) var process: VirtualProcess?
+    /// The HTTP API of the running process, without a server.
+    package private(set) var api: DirectAPI?
     private var links: PeerLinks?
+    private var nestedHandler: NestedWorkflowHandler?
     private var volume: VirtualVolume?
     private var results: VirtualVolume?
     private var registry: VirtualRegistry?
@@ -170,6 +174,7 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.maxKeyBytes = settings.maxKeyBytes
         configuration.retention = settings.retention
         configuration.spareLedgers = settings.spareLedgers
+        configuration.minCopies = settings.minCopies
         return configuration
     }
 
@@ -205,10 +210,16 @@ package final class SimulatedNode: @unchecked Sendable {
                 type, process: process, observations: world.observations, node: index, start: starts)
         }
         let receiver = SimulatedReceiver(process: process, observations: world.observations, node: index, start: starts)
-        handlers.append(receiver)
+        let nested = NestedWorkflowHandler()
+        handlers += [receiver, nested, RunNumberHandler()]
         let core = world.timeline.enter(process, isOnLoop: true) {
             NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
         }
+        let api = DirectAPI(service: core.service, logger: logger) { [clock] in
+            Timestamp(milliseconds: Int64(clock.microsecondsSince1970 / 1000))
+        }
+        nested.open(api)
+        (self.api, nestedHandler) = (api, nested)
         self.process = process
         self.links = links
         self.volume = volume
@@ -331,6 +342,8 @@ package final class SimulatedNode: @unchecked Sendable {
         core.dissolve()
         process.bury()
         leakedJobs += process.lostJobs
+        nestedHandler?.close()
+        (api, nestedHandler) = (nil, nil)
         self.core = nil
         self.process = nil
         links = nil

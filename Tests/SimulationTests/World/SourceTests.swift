@@ -11,6 +11,7 @@ import Testing
     private static let exempt = [
         "Node/Node.swift", "Node/Metering/ProcessFigures.swift", "Journal/DiskVolume.swift",
         "Service/SharedLogLevel.swift", "Node/Storage/WorkFiles.swift", "Node/Past/PastPlatform.swift",
+        "Node/Suspects/BegunPage.swift",
     ]
 
     /// A word, and what to use instead.

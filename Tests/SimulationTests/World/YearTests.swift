@@ -111,6 +111,11 @@ import Testing
             }
         }
 
+        /// How many tasks each node has in each of its copies.
+        var copies: [[String]] {
+            world.running.map { node in node.look { $0.copies.map { "\($0.id): \($0.state.tasks.count)" } } ?? [] }
+        }
+
         /// The schedules of which a firing is known.
         var fired: Set<String?> {
             let ledgers = world.running.flatMap { $0.look { $0.served } ?? [] }
@@ -128,7 +133,8 @@ import Testing
     /// What one day does not fill, and what it may come to.
     private static let bounds = [
         // Three nodes, the spare ones, and one that is on its way out. Each has its outcomes, and there are two copies.
-        "ledgers": 6, "outcomes": 30, "tasks": 30, "copied tasks": 50,
+        // A learner that no view has listed keeps its copy until the term changes, with the tasks of that moment.
+        "ledgers": 6, "outcomes": 30, "tasks": 30, "copied tasks": 50 + 30,
         "journal bytes": 2 * settings.journalSegmentBytes,
         // These are kept for a real hour or day, so here for the nine weeks that a node lives.
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
@@ -156,7 +162,7 @@ import Testing
         }
         office.rest(after: 364)
         for (what, size) in office.sizes.sorted(by: { $0.key < $1.key }) {
-            #expect(size <= Self.bounds[what] ?? first[what] ?? 0, "\(what)")
+            #expect(size <= Self.bounds[what] ?? first[what] ?? 0, "\(what); copies: \(office.copies)")
         }
     }
 }

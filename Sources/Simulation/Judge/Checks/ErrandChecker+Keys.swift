@@ -4,9 +4,10 @@ import ApusTaskLedger
 /// Unique keys, answers and signals.
 ///
 /// - No task is accepted while another one of its key could take its request in.
+/// - No request goes into the task of an earlier window.
 /// - A payload that was acknowledged is in the task that the answer names, and in no other. One that was refused is in none.
 /// - A task that waits for a client ends with what one of them has sent. Only that one is told that it was recorded.
-/// - A signal has one task, unless that expires, or is forgotten where there is no registry.
+/// - A signal has one task, unless that expires. No signal or file is forgotten before its lifetime is over.
 extension ErrandChecker {
     /// Less than a home remembers a request without an idempotency key.
     private static let repetitionTime = Duration.seconds(20)
@@ -18,7 +19,9 @@ extension ErrandChecker {
             let isOpen = other.ledger == ledger && other.end == nil
             let counts =
                 switch unique.until {
-                case .start: isOpen && !other.wasLeased && other.payload.count < unique.size ?? .max
+                case .start:
+                    isOpen && !other.wasLeased && unique.window <= other.spec.unique?.window ?? 0
+                        && other.payload.count < unique.size ?? .max
                 case .end: isOpen
                 case .period(let time):
                     areWithin(time, other.taken + Errand.all(in: acceptance.spec.payload).map(\.number))
@@ -42,6 +45,11 @@ extension ErrandChecker {
             if request.isRefused, let task = tasks.first {
                 throw wrong(.refusedButAccepted, "the request \(number) was refused, and is in \(task)")
             }
+            if let task = tasks.first(where: {
+                courses[$0]?.spec.unique?.window ?? 0 < request.spec.unique?.window ?? 0
+            }) {
+                throw wrong(.tooEarly, "the request \(number) is in \(task), whose window ends before its own")
+            }
             let isRemembered =
                 request.spec.idempotency != nil
                 || request.acceptedAt.map { $0 - request.sentAt < Self.repetitionTime } ?? false
@@ -60,11 +68,11 @@ extension ErrandChecker {
     func checkAnswers() throws(Violation) {
         var signals: [String: TaskID] = [:]
         for id in ids {
-            guard let course = courses[id], course.spec.isWait else { continue }
+            guard let course = courses[id], course.spec.isWait, course.spec.queue != TaskSpec.fileQueue else {
+                continue
+            }
             let name = course.spec.unique?.key
-            if let name, course.end?.kind != "expired", let other = signals.updateValue(id, forKey: name),
-                plan.hasRedis || !answers.isHandedOver(other) && !answers.isHandedOver(id)
-            {
+            if let name, course.end?.kind != "expired", let other = signals.updateValue(id, forKey: name) {
                 throw wrong(.falseSignal, "the \(name) is \(other), and \(id) as well")
             }
             let target: SubmittedErrands.Target = name.map { .signal($0) } ?? .task(id)

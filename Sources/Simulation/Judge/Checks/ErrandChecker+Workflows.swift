@@ -8,6 +8,7 @@ import ApusTaskLedger
 /// - Mending leaves no step that had ended without success, none that is undone, and none that came after such a one.
 /// - Each run of a workflow ends as its steps say, with compensations and callbacks of its own. One that pauses does not fail.
 /// - No task of an open workflow is forgotten.
+/// - An `apus.workflow` task starts at most one workflow, and completes only if that has.
 extension ErrandChecker {
     struct Workflow {
         var steps: [TaskID] = []
@@ -56,6 +57,19 @@ extension ErrandChecker {
         }
     }
 
+    func checkNestedWorkflows() throws(Violation) {
+        var started: [TaskID: TaskID] = [:]
+        for id in ids {
+            guard let task = courses[id]?.spec.startingTask else { continue }
+            if let other = started.updateValue(id, forKey: task) {
+                throw wrong(.falseWorkflow, "\(task) has started both \(other) and \(id)")
+            }
+            if courses[task]?.end?.kind == "completed", isAllSeen(of: id), courses[id]?.end?.kind != "completed" {
+                throw wrong(.falseWorkflow, "\(task) has completed, and its workflow \(id) has not")
+            }
+        }
+    }
+
     /// It has completed, and was not undone since.
     private func holds(_ step: TaskID, in workflow: Workflow) -> Bool {
         guard let end = courses[step]?.end else { return false }
@@ -96,7 +110,7 @@ extension ErrandChecker {
             guard let course = courses[step], let end = course.end, end.position < workflow.begin else { continue }
             guard holds(step, in: workflow) else { return "is mended without \(step), which is \(end.kind), or undone" }
             let parent = course.spec.dependencies.parents.first { workflow.undone[$0] ?? -1 > end.position }
-            if let parent, course.spec.group == nil { return "is mended without \(step), after the undone \(parent)" }
+            if let parent { return "is mended without \(step), after the undone \(parent)" }
         }
         return nil
     }
@@ -105,12 +119,18 @@ extension ErrandChecker {
         -> String?
     {
         let completed = workflow.steps.filter { courses[$0]?.end?.kind == "completed" }
-        let isComplete = workflow.steps.allSatisfy { holds($0, in: workflow) }
+        let joins = workflow.steps.compactMap { courses[$0]?.spec.join }
+        let toleratesGroup = !joins.isEmpty && joins.allSatisfy { $0.patience != nil && $0.onFailure == .run }
+        let isComplete = workflow.steps.allSatisfy {
+            holds($0, in: workflow) || toleratesGroup && courses[$0]?.spec.group != nil
+        }
         guard (status == .completed) == isComplete else {
             return "is \(status.name), with \(completed.count) completed steps of \(workflow.steps.count)"
         }
         if status == .failed, plan.pausesOnFailure { return "has failed, and was to pause" }
-        if status == .cancelled, sent.workflows[root]?.isCancelAsked != true { return "is cancelled, by nobody" }
+        if status == .cancelled, sent.workflows[courses[root]?.spec.startingTask ?? root]?.isCancelAsked != true {
+            return "is cancelled, by nobody"
+        }
         let undone = completed.filter { !isComplete && courses[$0]?.spec.workflow?.compensation != nil }
             .sorted { courses[$0]?.end?.position ?? 0 > courses[$1]?.end?.position ?? 0 }
         let occasions = plan.callbacks.map(\.occasion).filter { $0 == .always || ($0 == .success) == isComplete }

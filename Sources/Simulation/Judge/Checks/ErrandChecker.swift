@@ -71,6 +71,7 @@ struct ErrandChecker {
             try checkRequests()
             try checkAnswers()
             try checkMends()
+            try checkNestedWorkflows()
             return nil
         } catch {
             return error
@@ -121,6 +122,10 @@ struct ErrandChecker {
             course.learned[parent] = outcome
             toldOfParents.append((id, parent, outcome))
         case .released: course.isReleased = true
+        case .forgotten where course.spec.storesValue && course.end?.kind == "completed":
+            guard plan.faults.contains(where: { $0.kind == .clockJump }) else {
+                throw wrong(.lost, "the signal or file \(id) is forgotten before its lifetime is over")
+            }
         case .rescheduled: course.retries += 1
         case .failed(_, _, let failure, _, _) where failure.type == Errand.End.stumbles.rawValue:
             guard course.retries < course.spec.retry.maxRetries else { break }

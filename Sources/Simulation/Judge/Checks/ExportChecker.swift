@@ -21,6 +21,8 @@ final class ExportChecker: @unchecked Sendable {
     private var told: Set<TaskID> = []
     private var openWorkflow: TaskID?
     private var flaw: String?
+    /// All pages so far.
+    private(set) var lines: [UInt8] = []
 
     /// Before the first page is asked for.
     init(_ stage: Stage, _ submissions: Submissions) {
@@ -37,6 +39,7 @@ final class ExportChecker: @unchecked Sendable {
     }
 
     func take(_ page: BackupPage) {
+        lines += page.lines
         for line in page.lines.split(separator: 0x0A) {
             // As in `{"kind":"task","id":"...",`.
             let words = line.prefix(80).split(separator: UInt8(ascii: "\"")).map { String(decoding: $0, as: UTF8.self) }

@@ -36,6 +36,8 @@ struct LedgerHistory {
         var dependencies = TaskDependencies.none
         var isFailing = false
         var isErrand = false
+        /// The ref of a step that another step has added: the retry of its workflow may remove it.
+        var removableRef: String?
         var isWorkflow = false
         /// A client or the owner may fail it, without a lease.
         var isHeld = false
@@ -54,6 +56,7 @@ struct LedgerHistory {
 
         mutating func note(_ spec: TaskSpec) {
             isErrand = spec.isErrand
+            removableRef = spec.addedBy == nil ? nil : spec.workflow?.ref
             isWorkflow = spec.isWorkflow
             isHeld = spec.isWait || spec.join?.group != nil
         }
@@ -236,7 +239,7 @@ struct LedgerHistory {
             history.awaited = []
             history.lease = lease.token
             history.leases.append(lease.token)
-        case .restored: return (.resurrected, "\(id) is restored, and no client has sent a backup")
+        case .restored: return (.resurrected, "\(id) is restored into the cluster that has had it")
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .calledBack, .bound:
             break
@@ -273,13 +276,15 @@ struct LedgerHistory {
         case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
         case .cancelled: return end(&history, id, history.lease, "cancelled")
         case .expired: return end(&history, id, history.lease, "expired")
-        case .forgotten: history.isForgotten = true
+        case .forgotten:
+            history.isForgotten = true
+            if let workflow = history.workflow, let ref = history.removableRef { rosters[workflow]?.refs.remove(ref) }
         case .changed:
             // What was there when the history began anew may not have been committed, nor what has ended it.
             guard history.lease == nil, history.end == nil || inherited.contains(id) else {
                 return (.impossibleChange, "\(id) is changed, and \(Self.text(history.lease)) has the lease")
             }
-        case .retried(_, let run, _, _):
+        case .retried(_, let run, _, _, _):
             guard history.end != nil || history.isWorkflow || inherited.contains(id), run == history.run + 1 else {
                 return (.impossibleChange, "run \(run) of \(id) begins, after run \(history.run)")
             }
@@ -422,7 +427,7 @@ struct LedgerHistory {
             fold(2)
             fold(lease.token)
             fold(lease.holder.generation.rawValue)
-        case .started(_, let token, _):
+        case .started(_, let token, _, _):
             fold(3)
             fold(token)
         case .saved(_, let token, let checkpoint):
@@ -486,7 +491,7 @@ struct LedgerHistory {
             fold(due == nil ? 14 : 15)
             fold(UInt64(priority.rawValue))
             fold(UInt64(bitPattern: at.milliseconds))
-        case .retried(_, let run, _, let at):
+        case .retried(_, let run, _, let at, _):
             fold(16)
             fold(UInt64(run))
             fold(UInt64(bitPattern: at.milliseconds))

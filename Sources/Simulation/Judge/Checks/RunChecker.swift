@@ -157,7 +157,9 @@ final class RunChecker: @unchecked Sendable {
     /// Each attempt that saves something adds 1 to what it has got.
     private func missingCheckpoint(_ run: Observations.Run, after earlier: [Observations.Run]) -> String? {
         let before = earlier.filter { $0.token < run.token }
-        let saved = before.lazy.filter(\.hasSaved).map { $0.checkpoint + 1 }.max() ?? 0
+        // Completion clears the checkpoint, and a step that was undone runs again without it.
+        let cleared = before.filter { $0.end == .completed && $0.token.run < run.token.run }.map(\.token.run).max() ?? 0
+        let saved = before.lazy.filter { $0.hasSaved && $0.token.run > cleared }.map { $0.checkpoint + 1 }.max() ?? 0
         let sent = before.lazy.filter(\.wantsSaved).map { $0.checkpoint + 1 }.max() ?? 0
         guard !(saved...max(saved, sent)).contains(run.checkpoint) else { return nil }
         return "begins with the checkpoint \(run.checkpoint); \(saved) was saved, and \(sent) was to be"

@@ -1,7 +1,8 @@
 import ApusPrimitives
 import ApusService
 
-/// A client that makes a backup. It goes on at the next node when it gets no page, and gives up after a while.
+/// A client that makes a backup. It goes on at the next node when it gets no page, and gives up after a while. Then it restores
+/// the backup into the same cluster, which must bring no task back: `LedgerHistory` rejects each `restored` entry.
 extension Clients {
     private static let backupTime = Duration.seconds(40)
 
@@ -21,6 +22,20 @@ extension Clients {
             guard page.next == nil else { return export(after: page.next, at: node, checker) }
             counters.backups += 1
             report(.backup(checker))
+            restore(checker.lines, at: node)
+        }
+    }
+
+    private func restore(_ lines: [UInt8], at node: Int) {
+        // Tasks that were lost with their copies rightly come back.
+        guard !plan.isBeyond, stage.harmed.isEmpty, stage.excused.isEmpty, stage.machines.allSatisfy(\.harmed.isEmpty)
+        else { return }
+        call("a restore", at: node) { service -> Bool in
+            var options = RestoreOptions()
+            options.keepsSettings = true
+            // Dropped: a restore that is cut off must do no harm either.
+            return (try? await service.restore(lines, options)) != nil
+        } _: { _ in
         }
     }
 

@@ -25,7 +25,9 @@ extension Clients {
                     world.now,
                     "node \(operation.node) sets \(name): version \(report.version), \(draft.timing), \(draft.overlap), "
                         + "\(draft.catchUp)\(draft.isPaused ? ", paused" : "")")
-            case .unknownTimeZone, .unknownTaskType, .callbackUnsigned, .refused, .unavailable, .unconfirmed, nil: break
+            case .unknownTimeZone, .unknownTaskType, .unknownNestedType, .callbackUnsigned, .refused, .unavailable,
+                .unconfirmed, nil:
+                break
             }
         }
         guard draw.chance(40) else { return }

@@ -34,6 +34,21 @@ extension ErrandClients {
         }
     }
 
+    /// An `apus.workflow` task with a chain of two steps. Half of these tasks are cancelled, some of them at once.
+    func submitNested(_ number: Int) {
+        // Its workflow needs an idempotency key, and would wait a day for the capacity.
+        guard plan.options["keyroom"] == 0 else { return }
+        let steps = (0..<2).map { _ in
+            let payload = String(decoding: errand(random.chance(15) ? .breaks : .completes).payload, as: UTF8.self)
+            return
+                #"{"task_type": "\#(SimulatedHandler.taskType)", "queue": "\#(Errand.queue)", "max_retries": 2, "payload": \#(payload)}"#
+        }
+        let workflow = #"{"name": "\#(Errand.queue) nested \#(number)", "chain": [\#(steps.joined(separator: ","))]}"#
+        submit(TaskSpec(type: TaskSpec.nestedType, payload: Array(workflow.utf8), queue: Errand.queue)) { [self] id in
+            if random.chance(50) { cancel(id, within: 1000) }
+        }
+    }
+
     private func draft(_ name: String) -> WorkflowDraft {
         var steps: [WorkflowDraft.Step] = []
         func some() -> [Int] { steps.indices.filter { _ in random.chance(60) } }

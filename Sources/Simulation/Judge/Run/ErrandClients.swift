@@ -1,5 +1,6 @@
 import ApusPrimitives
 import ApusService
+import ApusTaskExecution
 import ApusTaskLedger
 
 /// Clients whose tasks take requests in, wait, or are joined and mended. No other client touches these tasks.
@@ -30,11 +31,13 @@ final class ErrandClients: @unchecked Sendable {
 
     private func carryOut(_ operation: Operation) {
         random = SeededGenerator(seed: operation.salt)
-        switch Int.random(in: 0..<10, using: &random) {
+        switch Int.random(in: 0..<12, using: &random) {
         case 0..<3: sendBurst()
         case 3: submitApproval()
         case 4: submitWaiter()
         case 5..<7: submitPausing()
+        case 7: storeFile()
+        case 8: submitNested(operation.number)
         default: submitWorkflow(operation.number)
         }
     }
@@ -69,7 +72,7 @@ final class ErrandClients: @unchecked Sendable {
     }
 
     /// Once: without an answer it may be there or not.
-    private func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
+    func submit(_ spec: TaskSpec, within delay: Int = 1, then next: (@Sendable (TaskID) -> Void)? = nil) {
         call("an errand", within: delay) {
             await $0.submit([spec]).first
         } _: { [self] outcome in
@@ -87,7 +90,11 @@ final class ErrandClients: @unchecked Sendable {
         Uniqueness(key: "seldom", onRepeat: .keep, until: .period(20_000)),
         Uniqueness(key: "latest", onRepeat: .replace), Uniqueness(key: "soon", onRepeat: .replace, atMost: 1500),
         Uniqueness(key: "all", onRepeat: .append), Uniqueness(key: "three", onRepeat: .append, size: 3),
+        Uniqueness(key: alignedKey, onRepeat: .append),
     ]
+    /// Its requests fall into tumbling windows of `alignment` milliseconds.
+    private static let alignedKey = "aligned"
+    private static let alignment: UInt64 = 2000
 
     /// Some requests with one key, at several nodes.
     private func sendBurst() {
@@ -100,6 +107,13 @@ final class ErrandClients: @unchecked Sendable {
             spec.type = plan.options["workers"] > 0 && place % 2 == 0 ? Workers.taskType : SimulatedHandler.taskType
             spec.delay = min(delay, unique.atMost ?? delay)
             spec.unique = unique
+            if unique.key == Self.alignedKey {
+                // Each request reads its own clock, so one may arrive after a request of the next window.
+                let time = UInt64(world.now.nanoseconds / 1_000_000) + UInt64.random(in: 0..<4000, using: &random)
+                let rest = Self.alignment - time % Self.alignment
+                spec.delay = rest
+                spec.unique?.window = time + rest
+            }
             spec.orderingKey = Uniqueness.lane(BodyDigest(high: plan.seed, low: UInt64(place)))
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
             // Without one it leaves a mark, whose size a home only estimates.
@@ -201,6 +215,15 @@ final class ErrandClients: @unchecked Sendable {
         return name
     }
 
+    private func storeFile() {
+        let file = StoredFile(SubmittedErrands.value(of: random.pick([(1, 12), (1100, 7), (66_000, 1)])))
+        call("a file") {
+            await $0.store(file, for: 86_400_000)
+        } _: { [self] outcome in
+            if case .kept(let id, _)? = outcome { sent.accepted.append(id) }
+        }
+    }
+
     private func submitWaiter() {
         guard let name = signal() else { return }
         for _ in 0..<Int.random(in: 1...2, using: &random) {
@@ -244,7 +267,9 @@ final class ErrandClients: @unchecked Sendable {
         for record in records.sorted(by: { $0.id < $1.id }) where !record.status.isFinal {
             if record.spec.isSignal {
                 answer(record.id, signal: record.spec.unique?.key, within: 1)
-            } else if record.spec.isWait, record.spec.expiry == nil, record.openParents.isEmpty {
+            } else if record.spec.isWait, record.spec.expiry == nil || record.spec.storesValue,
+                record.openParents.isEmpty
+            {
                 answer(record.id, within: 1)
             } else if record.spec.plan?.pausesOnFailure == true {
                 let steps = records.filter { $0.spec.workflow?.workflow == record.id && $0.id != record.id }

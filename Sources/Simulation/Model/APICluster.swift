@@ -1,0 +1,152 @@
+import ApusHTTPAPI
+import ApusPrimitives
+package import ApusService
+package import ApusTaskLedger
+
+/// A simulated cluster behind a blocking client: each call advances virtual time until its response has arrived.
+///
+/// `@unchecked`: only touched by the world's thread.
+package final class APICluster: @unchecked Sendable {
+    package struct Failure: Error, CustomStringConvertible {
+        package let description: String
+        init(_ description: String) { self.description = description }
+    }
+
+    package struct Response: Sendable {
+        package let status: Int
+        package let body: [UInt8]
+
+        package var text: String { String(decoding: body, as: UTF8.self) }
+
+        /// The value at a dotted path, without the quotes of a string.
+        package subscript(path: String) -> String? {
+            JSONPullParser.value(at: path.split(separator: ".")[...], in: body).map {
+                String(decoding: $0.first == UInt8(ascii: "\"") ? $0.dropFirst().dropLast() : $0, as: UTF8.self)
+            }
+        }
+    }
+
+    /// The task type that `lease` serves.
+    package static let workType = "work"
+
+    package private(set) var world: World
+    private var requests = 0
+
+    /// Starts all nodes, and returns when they accept tasks of `workType`.
+    ///
+    /// - Parameter waitsForReplicas: false: returns as soon as the processes are started.
+    package init(_ settings: WorldSettings, waitsForReplicas: Bool = true) throws {
+        world = World(settings)
+        if waitsForReplicas { try start() } else { for node in world.nodes { node.start() } }
+    }
+
+    deinit { world.end() }
+
+    private func start() throws {
+        for node in world.nodes { node.start() }
+        try waitUntilReplicated()
+        _ = try lease()
+    }
+
+    package func wait(for what: String, upTo limit: Duration = .seconds(20), _ condition: () throws -> Bool) throws {
+        let deadline = world.now + limit
+        while try !condition() {
+            guard world.now < deadline else { throw Failure("timed out waiting for \(what)") }
+            world.run(for: .milliseconds(40))
+        }
+    }
+
+    /// Waits until all running nodes have the same view, in which each ledger has a running primary and its backup.
+    package func waitUntilReplicated() throws {
+        try wait(for: "a replicated cluster") {
+            let views = world.running.map { $0.look { $0.mayStart ? $0.view : nil } ?? nil }
+            guard let view = views.first ?? nil, views.allSatisfy({ $0?.digest == view.digest }) else { return false }
+            return Set(view.members.map(\.id)) == Set(world.running.compactMap(\.identity))
+                && world.running.allSatisfy { node in
+                    view.ledgers.contains { $0.founder.name == node.name && $0.primary == $0.founder }
+                }
+                && (world.running.count < 2 || world.settings.copies < 2
+                    || view.ledgers.allSatisfy { !$0.backups.isEmpty })
+        }
+    }
+
+    private final class Slot<Value>: @unchecked Sendable { var value: Value? }
+
+    /// - Parameter index: of the node; nil: the running nodes take turns.
+    package func call<Value: Sendable>(
+        at index: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
+    ) throws -> Value {
+        let slot = Slot<Value>()
+        node(index).call(body) { slot.value = $0 }
+        requests += 1
+        world.run(until: { slot.value != nil }, atMost: .seconds(20))
+        guard let value = slot.value else { throw Failure("a node did not respond") }
+        return value
+    }
+
+    private func node(_ index: Int?) -> SimulatedNode {
+        index.map { world.nodes[$0] } ?? world.running[requests % world.running.count]
+    }
+
+    package func request(_ method: String, _ path: String, _ body: String = "", at index: Int? = nil) throws -> Response
+    {
+        guard let api = node(index).api else { throw Failure("the node is down") }
+        let (status, bytes) = try call(at: index) { _ in await api.answer(method, path, Array(body.utf8)) }
+        return Response(status: status, body: bytes)
+    }
+
+    /// Leases every ready task of `workType`, without waiting.
+    package func lease(for duration: Duration = .seconds(600), at index: Int? = nil) throws -> [LeasedTask] {
+        guard let worker = NodeName("worker") else { preconditionFailure("it is a valid name") }
+        let request = LeaseRequest(worker: worker, taskTypes: [Self.workType], limit: 100, silence: duration)
+        guard case .tasks(let tasks, _) = try call(at: index, { await $0.lease(request) }) else { return [] }
+        return tasks
+    }
+
+    package func finish(_ lease: WorkerLease, _ outcome: LeaseOutcome) throws {
+        guard case .settled(true, _, _)? = try call({ await $0.settle([(lease, outcome)]).first }) else {
+            throw Failure("the outcome of \(lease.attempt.id) was not recorded")
+        }
+    }
+
+    /// Kills a node and starts it again.
+    package func restart(_ index: Int) throws {
+        world.nodes[index].crash(.kill)
+        world.run(for: .milliseconds(300))
+        world.nodes[index].start()
+        try waitUntilReplicated()
+    }
+
+    /// All lines of a backup.
+    package func backup() throws -> [UInt8] {
+        var (lines, cursor): ([UInt8], String?) = ([], nil)
+        repeat {
+            let page = try call { [cursor] service in
+                await Self.attempt { try await service.export(after: cursor, onlySettings: false) }
+            }.get()
+            (lines, cursor) = (lines + page.lines, page.next)
+        } while cursor != nil
+        return lines
+    }
+
+    /// Takes a backup and restores it into a new cluster with an empty Redis, which replaces this one.
+    package func replaceByRestoredBackup(nodes: Int = 1) throws {
+        let lines = try backup()
+        var settings = world.settings
+        settings.seed &+= 1 << 32
+        settings.nodes = nodes
+        let time = world.nodes[0].clock.microsecondsSince1970
+        world.end()
+        world = World(settings)
+        for node in world.nodes {
+            node.clock.jumpWall(by: .microseconds(Int64(time) - Int64(node.clock.microsecondsSince1970)))
+        }
+        try start()
+        _ = try call { [lines] service in await Self.attempt { try await service.restore(lines, RestoreOptions()) } }
+            .get()
+    }
+
+    private static func attempt<Value>(_ body: () async throws -> Value) async -> Result<Value, any Error> {
+        do { return .success(try await body()) } catch { return .failure(error) }
+    }
+}

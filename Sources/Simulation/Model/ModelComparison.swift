@@ -1,0 +1,92 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// Compares a cluster with the reference model, and acts as its only worker. Tasks are matched by the name in their metadata.
+final class ModelComparison {
+    private let cluster: APICluster
+    private let model: ReferenceModel
+    /// The newest task or workflow of each name.
+    private(set) var ids: [String: TaskID] = [:]  // Bound: actions of a run.
+    var leases: [String: WorkerLease] = [:]  // Bound: `ids`.
+
+    init(_ cluster: APICluster, _ model: ReferenceModel) {
+        self.cluster = cluster
+        self.model = model
+    }
+
+    /// Waits until every task has the model's status, then leases exactly what the model allows.
+    func check(within limit: Duration) throws {
+        model.settle()
+        var difference: String?
+        do {
+            try cluster.wait(for: "the model's state", upTo: limit) {
+                difference = try firstDifference()
+                return difference == nil
+            }
+        } catch {
+            throw APICluster.Failure(difference ?? "\(error)")
+        }
+        // Lets the ends reach Redis: until then the steps of an ended workflow cannot be retried alone.
+        cluster.world.run(for: .milliseconds(60))
+        let expected = model.leasable.map(\.name)
+        try cluster.wait(for: "leases of \(expected)", upTo: limit) {
+            for task in try cluster.lease() { try accept(task) }
+            return model.leasable.isEmpty
+        }
+    }
+
+    private func firstDifference() throws -> String? {
+        var actual: [String: TaskStatus] = [:]
+        for isOfWorkflows in [false, true] {
+            var query = TaskQuery(limit: Limits.pageTasks)
+            query.isOfWorkflows = isOfWorkflows
+            for task in try cluster.call({ [query] in await $0.tasks(query) }).tasks {
+                guard let name = Self.name(of: task.spec) else { continue }
+                guard actual[name] == nil else {
+                    if !task.status.isFinal { return "\(name) exists twice" }
+                    continue
+                }
+                (actual[name], ids[name]) = (task.status, task.id)
+            }
+        }
+        for (name, expected) in model.tasks.map({ ($0.name, $0.status) })
+            + model.workflows.map({ ($0.name, $0.status) })
+        {
+            let status = actual.removeValue(forKey: name)
+            // A nested workflow whose task was cancelled at once may never have been submitted.
+            if status == nil, expected == .cancelled, name.contains(".") {
+                ids[name] = nil
+                continue
+            }
+            guard let status, expected.isFinal ? status.name == expected.rawValue : !status.isFinal else {
+                return "\(name) is \(status?.name ?? "missing"), expected \(expected)"
+            }
+        }
+        return actual.filter { !$0.value.isFinal }.keys.min().map { "\($0) is open, and the model has no such task" }
+    }
+
+    private static func name(of spec: TaskSpec) -> String? {
+        if case .compensation? = spec.workflow?.role { return "undo " + (spec.workflow?.ref ?? "") }
+        return spec.labels["name"]
+    }
+
+    private func accept(_ leased: LeasedTask) throws {
+        let name = Self.name(of: leased.spec) ?? "an unnamed task"
+        guard let task = model.leasable.first(where: { $0.name == name }) else {
+            throw APICluster.Failure("\(name) was leased, and must not run now")
+        }
+        guard leased.spec.payload.elementsEqual("\(task.payload)".utf8) else {
+            throw APICluster.Failure(
+                "\(name) has the payload \(String(decoding: leased.spec.payload, as: UTF8.self)), expected \(task.payload)"
+            )
+        }
+        let given = leased.parents.compactMap { $0?.result }.map { String(decoding: $0, as: UTF8.self) }
+        let expected =
+            task.parents.compactMap(\.result) + [task.signal.flatMap { model.signals[$0] }].compactMap(\.self)
+        guard expected.allSatisfy(given.contains) else {
+            throw APICluster.Failure("\(name) was given the results \(given), expected \(expected)")
+        }
+        (task.status, task.hasStarted, leases[name]) = (.running, true, leased.lease)
+    }
+}

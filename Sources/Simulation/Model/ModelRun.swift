@@ -1,0 +1,243 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+
+/// A model-based test of tasks and workflows: applies a seeded sequence of client actions to a simulated cluster, through its
+/// HTTP API, and to `ReferenceModel`, and compares the two after each action.
+package final class ModelRun {
+    private enum Action: CaseIterable {
+        case submitTask, submitWorkflow, submitNestedAndCancel, complete, fail, approve, signal
+        case cancelTask, cancelWorkflow, cancelQueue, cancelSignals
+        case retryTask, retryWorkflow, retryByFilter, retryByIDs
+        case advanceTime, failover, restore
+
+        var weight: Int {
+            switch self {
+            case .complete: 30
+            case .fail, .retryWorkflow, .retryTask: 8
+            case .submitTask, .submitWorkflow, .approve: 5
+            case .cancelTask, .retryByFilter, .advanceTime: 4
+            case .submitNestedAndCancel, .signal, .cancelWorkflow, .retryByIDs: 2
+            case .cancelQueue, .cancelSignals, .failover, .restore: 1
+            }
+        }
+    }
+
+    private static let actionsPerRun = 40
+    private let cluster: APICluster
+    private let model = ReferenceModel()
+    private let comparison: ModelComparison
+    private var generator: ModelGenerator
+    private var log: [String] = []
+    /// When the oldest short timer was started.
+    private var timersSince: Instant?
+
+    /// The planted bugs that this test must find. Only the build of `scripts/simulate --mutants` has any.
+    package static var bugs: [String] { [] }
+
+    package static func plant(_ bug: String) {}
+
+    /// - Returns: the first difference from the model with the actions that led to it; nil if there is none.
+    package static func failure(seed: UInt64) -> String? {
+        var run: ModelRun?
+        do {
+            run = try ModelRun(seed: seed)
+            for _ in 0..<actionsPerRun { try run?.step() }
+            return nil
+        } catch {
+            return (["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
+        }
+    }
+
+    private init(seed: UInt64) throws {
+        var settings = WorldSettings(seed: seed, nodes: seed % 4 == 0 ? 3 : 1)
+        settings.drift = 0
+        settings.hasRedis = seed % 3 != 0
+        settings.tasksPerStep = seed % 2 == 0 ? 20 : 8
+        cluster = try APICluster(settings)
+        comparison = ModelComparison(cluster, model)
+        generator = ModelGenerator(random: SeededGenerator(seed: seed, for: "model"), model: model)
+    }
+
+    private func step() throws {
+        let began = cluster.world.now
+        // No timer may fire in the middle of an action.
+        var action: Action? = timersSince.map { began - $0 > .seconds(2) } == true ? .advanceTime : nil
+        repeat {
+            action = action ?? generator.random.pick(Action.allCases.map { ($0, $0.weight) })
+            if let chosen = action, try perform(chosen) { break }
+            action = nil
+        } while true
+        try comparison.check(within: action == .failover || action == .restore ? .seconds(15) : .milliseconds(1500))
+        if !model.hasTimers {
+            timersSince = nil
+        } else if timersSince == nil {
+            timersSince = action == .advanceTime ? cluster.world.now : began
+        }
+    }
+
+    private func pick(_ isEligible: (ModelTask) -> Bool) -> ModelTask? {
+        model.tasks.filter(isEligible).randomElement(using: &generator.random)
+    }
+
+    private func id(_ name: String) -> String { comparison.ids[name]?.description ?? "unknown" }
+
+    /// Sends a request that must succeed, or be rejected with 409, as the model says.
+    @discardableResult
+    private func send(_ method: String, _ path: String, _ body: String = "", succeeds: Bool = true, _ note: String = "")
+        throws -> APICluster.Response
+    {
+        log.append("\(method) \(path) \(body) \(note)")
+        let response = try cluster.request(method, path, body)
+        guard succeeds ? response.status < 300 : response.status == 409 else {
+            throw APICluster.Failure("expected \(succeeds ? "success" : "409"), got \(response.text)")
+        }
+        return response
+    }
+
+    /// - Returns: false if the action does not apply now.
+    private func perform(_ action: Action) throws -> Bool {
+        switch action {
+        case .submitTask:
+            let task = generator.single()
+            try send("POST", "/api/tasks", task.json { id($0.name) })
+            _ = model.submit(task)
+        case .submitWorkflow:
+            guard model.roots.count(where: { !$0.status.isFinal }) < 2 else { return false }
+            let workflow = generator.workflow()
+            let steps = workflow.steps.map { $0.json() }.joined(separator: ",\n    ")
+            try send(
+                "POST", "/api/workflows",
+                #"{"name": "\#(workflow.name)", "on_task_failure": "\#(workflow.policy)", "tasks": [\#(steps)]}"#)
+            model.roots.append(workflow)
+        case .submitNestedAndCancel: try submitNestedAndCancel()
+        case .complete, .fail:
+            guard let task = pick({ $0.status == .running }) else { return false }
+            try finish(task, succeeding: action == .complete)
+        case .approve:
+            guard let task = pick({ $0.kind == .approval && model.isReady($0) }) else { return false }
+            let result = "\(1000 + model.tick())"
+            try send("POST", "/api/tasks/\(id(task.name))/complete", #"{"result": \#(result)}"#, task.name)
+            model.end(task, .completed, result: result)
+        case .signal:
+            let (name, value) = (
+                ModelGenerator.signals.randomElement(using: &generator.random) ?? "", "\(1000 + model.tick())"
+            )
+            let response = try send("POST", "/api/signals/\(name)", value)
+            guard response["recorded"] == "\(model.signals[name] == nil)" else {
+                throw APICluster.Failure("the signal got \(response.text)")
+            }
+            model.signals[name] = model.signals[name] ?? value
+        case .cancelTask, .cancelWorkflow, .cancelQueue, .cancelSignals: return try cancel(action)
+        case .retryTask, .retryWorkflow, .retryByFilter, .retryByIDs: return try retry(action)
+        case .advanceTime:
+            guard model.hasTimers else { return false }
+            log.append("advance time")
+            cluster.world.run(for: .seconds(ModelTask.shortSeconds) + .milliseconds(100))
+            model.advanceTime()
+            timersSince = nil
+        case .failover:
+            guard !model.hasTimers else { return false }
+            log.append("kill and restart a node")
+            try cluster.restart(Int.random(in: cluster.world.nodes.indices, using: &generator.random))
+            // Outlasts the time in which a new owner starts nothing.
+            cluster.world.run(for: .seconds(3))
+        case .restore:
+            // A task that loses its lease after its deadline may expire or be cancelled, whichever comes first.
+            guard !model.hasTimers, pick({ $0.status == .running && $0.expiry == .elapsed }) == nil else {
+                return false
+            }
+            log.append("back up, and restore into a new cluster")
+            // With several nodes, restored tasks would hear of their parents only every `Limits.parentInterval`.
+            try cluster.replaceByRestoredBackup(nodes: 1)
+
+            model.loseLeases()
+        }
+        return true
+    }
+
+    /// The cancellation arrives before, during or after the attempt that submits the workflow.
+    private func submitNestedAndCancel() throws {
+        let task = generator.nested()
+        let id = try send("POST", "/api/tasks", task.json())["id"] ?? ""
+        cluster.world.run(for: .microseconds(generator.random.logarithmic(1...20_000)))
+        try send("DELETE", "/api/tasks/\(id)")
+        _ = model.submit(task)
+        model.settle()
+        model.cancel(task)
+        // A workflow that is submitted late must show up in the comparison.
+        cluster.world.run(for: .milliseconds(100))
+    }
+
+    private func finish(_ task: ModelTask, succeeding: Bool) throws {
+        guard let lease = comparison.leases[task.name] else { throw APICluster.Failure("\(task.name) has no lease") }
+        if succeeding, task.kind == .adder, let workflow = task.workflow, !workflow.status.isFinal {
+            let steps = generator.steps(addedBy: task)
+            let body =
+                #"{"added_by": "\#(id(task.name))", "tasks": [\#(steps.map { $0.json() }.joined(separator: ","))]}"#
+            try send("POST", "/api/workflows/\(id(workflow.name))/tasks", body, succeeds: workflow.acceptsSteps)
+            if workflow.acceptsSteps { workflow.steps += steps }
+        }
+        log.append("\(succeeding ? "complete" : "fail") \(task.name)")
+        let result = "\(1000 + model.tick())"
+        try cluster.finish(
+            lease,
+            succeeding
+                ? .completed(Array(result.utf8))
+                : .failed(TaskFailure(type: "test", message: "failed", isRetryable: false)))
+        model.end(task, succeeding ? .completed : .failed, result: succeeding ? result : nil)
+    }
+
+    private func cancel(_ action: Action) throws -> Bool {
+        switch action {
+        case .cancelTask:
+            guard let task = pick({ !$0.status.isFinal }) else { return false }
+            try send("DELETE", "/api/tasks/\(id(task.name))", succeeds: model.cancel(task), task.name)
+        case .cancelWorkflow:
+            guard let workflow = model.roots.randomElement(using: &generator.random) else { return false }
+            try send("DELETE", "/api/workflows/\(id(workflow.name))", succeeds: !workflow.status.isFinal, workflow.name)
+            if !workflow.status.isFinal { workflow.isCancelRequested = true }
+        case .cancelQueue:
+            try send("DELETE", "/api/tasks?queue=singles")
+            for task in model.singles { model.cancel(task) }
+        default:
+            try send("DELETE", "/api/tasks?queue=signals")
+            model.cancelSignals()
+        }
+        return true
+    }
+
+    private func retry(_ action: Action) throws -> Bool {
+        switch action {
+        case .retryTask:
+            // A step that runs alone in a cancelled nested workflow is left out: the workflow can then start over, or continue.
+            let task = pick {
+                $0.status.isUnsuccessful && $0.kind != .compensation
+                    && ($0.workflow?.startingTask == nil || $0.workflow?.status != .cancelled)
+            }
+            guard let task else { return false }
+            try send("POST", "/api/tasks/\(id(task.name))/retry", succeeds: model.retry(task), task.name)
+        case .retryWorkflow:
+            guard let workflow = model.roots.filter(\.hasFailure).randomElement(using: &generator.random) else {
+                return false
+            }
+            try send(
+                "POST", "/api/workflows/\(id(workflow.name))/retry", succeeds: model.retry(workflow), workflow.name)
+        default:
+            guard
+                let queue = pick({
+                    $0.status == .failed && $0.kind != .compensation && $0.workflow?.startingTask == nil
+                })?.queue
+            else { return false }
+            let letters = (model.singles + model.roots.flatMap(\.steps)).filter {
+                $0.status == .failed && $0.queue == queue
+            }.sorted { $0.endedAt < $1.endedAt }
+            let ids = letters.map { #""\#(id($0.name))""# }.joined(separator: ",")
+            try send(
+                "POST", "/api/dead-letters/retry",
+                action == .retryByIDs ? #"{"ids": [\#(ids)]}"# : #"{"queue": "\#(queue)"}"#, "\(letters.map(\.name))")
+            for letter in letters where letter.status == .failed { model.retry(letter) }
+        }
+        return true
+    }
+}

@@ -1,0 +1,218 @@
+/// The rules of tasks and workflows as the manual states them, without ledgers, nodes or real time. It shares no code with the
+/// product. After each action, `settle` applies all consequences.
+final class ReferenceModel {
+    /// Tasks outside of workflows.
+    var singles: [ModelTask] = []
+    /// Workflows that a client has submitted.
+    var roots: [ModelWorkflow] = []
+    var signals: [String: String] = [:]  // Bound: the names that the test uses.
+    /// Open tasks with the unique key, in the order in which they run.
+    private var lane: [ModelTask] = []
+    private var clock = 0
+
+    var workflows: [ModelWorkflow] {
+        roots + (singles + roots.flatMap(\.steps)).compactMap(\.nestedWorkflow)
+    }
+    var tasks: [ModelTask] { singles + workflows.flatMap { $0.steps + $0.compensations } }
+    /// What a worker must be able to lease now.
+    var leasable: [ModelTask] { tasks.filter { $0.isLeasable && isReady($0) } }
+    var hasTimers: Bool { tasks.contains { $0.delay.isShort || $0.expiry.isShort } }
+
+    func tick() -> Int {
+        clock += 1
+        return clock
+    }
+
+    func isReady(_ task: ModelTask) -> Bool {
+        guard task.status == .waiting, task.delay == .none || task.delay == .elapsed else { return false }
+        if task.hasUniqueKey, lane.first !== task { return false }
+        if let signal = task.signal, signals[signal] == nil { return false }
+        return (task.parents + members(joinedBy: task)).allSatisfy { $0.status == .completed }
+    }
+
+    private func members(joinedBy task: ModelTask) -> [ModelTask] {
+        task.afterGroup == nil ? [] : task.workflow?.steps.filter { $0.group == task.afterGroup } ?? []
+    }
+
+    // MARK: Actions
+
+    /// - Returns: whether the task is new, and not merged into one with the same unique key.
+    func submit(_ task: ModelTask) -> Bool {
+        if task.hasUniqueKey, let last = lane.last, last.run == 1, !last.hasStarted {
+            (last.payload, last.delay, last.expiry) = (task.payload, task.delay, task.expiry)
+            return false
+        }
+        singles.append(task)
+        if task.hasUniqueKey { lane.append(task) }
+        return true
+    }
+
+    func end(_ task: ModelTask, _ status: ModelStatus, result: String? = nil) {
+        task.status = status == .failed && task.isCancelRequested ? .cancelled : status
+        (task.result, task.endedAt) = (result, tick())
+        lane.removeAll { $0 === task }
+        if status == .completed { task.undoes?.isUndone = true }
+        if let nested = task.nestedWorkflow, !nested.status.isFinal { nested.isCancelRequested = true }
+    }
+
+    /// - Returns: whether the request succeeds.
+    @discardableResult
+    func cancel(_ task: ModelTask) -> Bool {
+        guard !task.status.isFinal else { return false }
+        if task.status == .running { task.isCancelRequested = true } else { end(task, .cancelled) }
+        return true
+    }
+
+    func cancelSignals() {
+        for task in tasks where task.signal.map({ signals[$0] == nil }) == true { cancel(task) }
+    }
+
+    /// - Returns: whether the request succeeds.
+    @discardableResult
+    func retry(_ task: ModelTask) -> Bool {
+        guard task.status.isUnsuccessful else { return false }
+        if let workflow = task.workflow {
+            let isPaused = !workflow.status.isFinal && workflow.policy == .pause
+            if workflow.status == .failed && !workflow.isInOuterSaga || isPaused { return retry(workflow) }
+            guard workflow.status.isFinal, !workflow.isInOuterSaga, !workflow.hasCompensations, task.afterGroup == nil
+            else { return false }
+        }
+        let newer = singles.drop { $0 !== task }.dropFirst()
+        if task.hasUniqueKey, newer.contains(where: { $0.hasUniqueKey && (!$0.status.isFinal || $0.hasStarted) }) {
+            return false
+        }
+        (task.delay, task.expiry, task.hasResponseWindow) = (.none, .none, false)
+        restart(task)
+        return true
+    }
+
+    /// - Returns: whether the request succeeds.
+    func retry(_ workflow: ModelWorkflow) -> Bool {
+        let isRetryableEnd = workflow.status == .failed || workflow.status == .cancelled && workflow.startingTask != nil
+        guard isRetryableEnd || workflow.acceptsSteps && workflow.hasFailure && workflow.compensations.isEmpty else {
+            return false
+        }
+        // Steps come after their parents, their groups and the steps that added them.
+        var stale: [ModelTask] = []
+        let isStale = { (step: ModelTask?) in stale.contains { $0 === step } }
+        for step in workflow.steps
+        where step.isUndone || (step.parents + members(joinedBy: step) + [step.addedBy]).contains(where: isStale) {
+            stale.append(step)
+        }
+        workflow.steps.removeAll { isStale($0.addedBy) }
+        for step in workflow.steps where step.status.isUnsuccessful || isStale(step) {
+            if step.hasStarted || step.status == .expired || step.kind == .approval { step.expiry = .none }
+            if step.status == .completed { step.nestedWorkflow = nil }
+            restart(step)
+        }
+        (workflow.status, workflow.isFailing, workflow.isCancelRequested, workflow.compensations) = (
+            .running, false, false, []
+        )
+        return true
+    }
+
+    private func restart(_ task: ModelTask) {
+        (task.status, task.result, task.isUndone, task.isCancelRequested) = (.waiting, nil, false, false)
+        (task.hasStarted, task.hasStartedWorkflow) = (false, false)
+        task.run += 1
+        if task.hasUniqueKey { lane.append(task) }
+    }
+
+    /// Fires all short timers in the order of their starts.
+    func advanceTime() {
+        for task in tasks where task.delay.isShort { task.delay = .elapsed }
+        let timers = tasks.compactMap { task in if case .short(let start) = task.expiry { (start, task) } else { nil } }
+        for (_, task) in timers.sorted(by: { $0.0 < $1.0 }) {
+            task.expiry = .elapsed
+            settle()
+        }
+    }
+
+    /// A restored cluster has no leases.
+    func loseLeases() {
+        for task in tasks where task.status == .running {
+            if task.isCancelRequested { end(task, .cancelled) } else { task.status = .waiting }
+        }
+    }
+
+    // MARK: Consequences
+
+    func settle() {
+        while tasks.contains(where: advance) || workflows.contains(where: advance) {}
+    }
+
+    /// - Returns: whether anything changed.
+    private func advance(_ task: ModelTask) -> Bool {
+        guard task.status == .waiting else { return false }
+        if task.expiry == .elapsed {
+            end(task, .expired)
+        } else if (task.parents + members(joinedBy: task)).contains(where: \.status.isUnsuccessful) {
+            end(task, .cancelled)
+        } else if !isReady(task) {
+            return false
+        } else if task.kind == .automatic {
+            end(task, .completed, result: "\(task.run)")
+        } else if task.hasResponseWindow, task.expiry == .none {
+            task.expiry = .short(tick())
+        } else if case .nested(let count, let hasCompensation) = task.kind {
+            return advance(nested: task, steps: count, hasCompensation: hasCompensation)
+        } else {
+            return false
+        }
+        return true
+    }
+
+    private func advance(nested task: ModelTask, steps count: Int, hasCompensation: Bool) -> Bool {
+        guard let nested = task.nestedWorkflow else {
+            let nested = ModelWorkflow(task.name + ".flow", .stop)
+            for number in 0..<count {
+                let step = ModelTask("\(task.name).\(number)", .work, payload: 0)
+                (step.parents, step.workflow) = (nested.steps.suffix(1), nested)
+                step.hasCompensation = hasCompensation && number == 0
+                nested.steps.append(step)
+            }
+            (nested.startingTask, nested.isInOuterSaga) = (task, task.workflow?.hasCompensations == true)
+            (task.nestedWorkflow, task.hasStartedWorkflow) = (nested, true)
+            return true
+        }
+        guard nested.status.isFinal else { return false }
+        if nested.status == .completed {
+            end(task, .completed)
+        } else if task.hasStartedWorkflow {
+            end(task, .failed)
+        } else {
+            task.hasStartedWorkflow = retry(nested)
+        }
+        return true
+    }
+
+    private func advance(_ workflow: ModelWorkflow) -> Bool {
+        guard !workflow.status.isFinal else { return false }
+        if workflow.policy == .stop, workflow.hasFailure { workflow.isFailing = true }
+        if !workflow.acceptsSteps, let step = workflow.steps.first(where: { $0.status == .waiting }) {
+            end(step, .cancelled)
+            return true
+        }
+        guard (workflow.steps + workflow.compensations).allSatisfy(\.status.isFinal) else { return false }
+        guard workflow.hasFailure else {
+            workflow.status = .completed
+            return true
+        }
+        if workflow.policy == .pause, !workflow.isCancelRequested { return false }
+        let uncompensated = workflow.steps.filter { step in
+            step.status == .completed && step.hasCompensation && !workflow.compensations.contains { $0.undoes === step }
+        }
+        if let last = uncompensated.max(by: { $0.endedAt < $1.endedAt }) {
+            let compensation = ModelTask("undo " + last.name, .compensation, payload: 0)
+            (compensation.undoes, compensation.parents) = (last, [last])
+            workflow.compensations.append(compensation)
+        } else {
+            workflow.status = workflow.isCancelRequested ? .cancelled : .failed
+        }
+        return true
+    }
+}
+
+extension ModelTimer {
+    var isShort: Bool { if case .short = self { true } else { false } }
+}

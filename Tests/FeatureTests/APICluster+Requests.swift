@@ -1,0 +1,79 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulation
+
+extension APICluster {
+    convenience init(nodes: Int = 1, _ configure: (inout WorldSettings) -> Void = { _ in }) throws {
+        var settings = WorldSettings(seed: 1, nodes: nodes)
+        (settings.drift, settings.tasksPerStep) = (0, 200)
+        configure(&settings)
+        try self.init(settings)
+    }
+
+    /// Returns the id of what was created.
+    @discardableResult
+    func post(
+        _ path: String, _ body: String = "", at node: Int? = nil, sourceLocation: SourceLocation = #_sourceLocation
+    ) throws -> String {
+        let response = try request("POST", path, body, at: node)
+        try #require(response.status < 300, "\(response.text)", sourceLocation: sourceLocation)
+        return response["id"] ?? ""
+    }
+
+    @discardableResult
+    func submit(_ fields: String = "", at node: Int? = nil) throws -> String {
+        try post("/api/tasks", #"{"task_type": "work"\#(fields.isEmpty ? "" : ", " + fields)}"#, at: node)
+    }
+
+    /// Each step is its ref and its further fields.
+    @discardableResult
+    func submitWorkflow(_ steps: KeyValuePairs<String, String>, _ members: String = "") throws -> String {
+        let tasks = steps.map { ref, fields in
+            let type = fields.contains(#""apus."#) ? "" : #", "task_type": "work""#
+            return #"{"ref": "\#(ref)"\#(type)\#(fields.isEmpty ? "" : ", " + fields)}"#
+        }
+        return try post(
+            "/api/workflows", #"{"tasks": [\#(tasks.joined(separator: ","))]\#(members.isEmpty ? "" : ", " + members)}"#
+        )
+    }
+
+    func get(_ id: String) throws -> Response { try request("GET", "/api/tasks/\(id)") }
+
+    func wait(for id: String, toBe status: String) throws {
+        try wait(for: "\(id) to be \(status)") { try get(id)["status"] == status }
+    }
+
+    func step(_ ref: String, of workflow: String) throws -> String {
+        let id = try #require(TaskID(workflow))
+        return try #require(try call { try? await $0.steps([ref], of: id)[ref] }).description
+    }
+
+    /// Acts as the worker until nothing is ready. Returns the refs that ran, or the payloads of tasks without one.
+    @discardableResult
+    func work(failing: Set<String> = []) throws -> [String] {
+        var ran: [String] = []
+        while true {
+            world.run(for: .milliseconds(300))
+            let tasks = try lease()
+            guard !tasks.isEmpty else { return ran }
+            for task in tasks {
+                var name = task.spec.workflow?.ref ?? String(decoding: task.spec.payload, as: UTF8.self)
+                if case .compensation? = task.spec.workflow?.role { name = "undo " + name }
+                ran.append(name)
+                let failure = TaskFailure(type: "test", message: "failed", isRetryable: false)
+                try finish(task.lease, failing.contains(name) ? .failed(failure) : .completed(Array("1".utf8)))
+            }
+        }
+    }
+
+    /// Completes so many other tasks at each node.
+    func churn(_ count: Int) throws {
+        for node in world.nodes.indices {
+            for _ in 0..<count { try post("/api/tasks", #"{"task_type": "run_number"}"#, at: node) }
+        }
+        world.run(for: .seconds(1))
+    }
+}

@@ -1,0 +1,77 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulation
+
+@Suite struct LeaseAndReadinessTests {
+    @Test func anExtendedLeaseSurvivesAFailover() throws {
+        let cluster = try APICluster(nodes: 3)
+        try cluster.submit(at: 0)
+        let lease = try #require(try cluster.lease(for: .seconds(5), at: 1).first).lease
+        #expect(try cluster.call(at: 1) { await $0.extend([lease], by: .seconds(600)) } == [])
+        cluster.world.nodes[0].crash(.kill)
+        cluster.world.run(for: .seconds(20))
+        #expect(try cluster.lease().isEmpty)
+        try cluster.finish(lease, .completed(Array("1".utf8)))
+    }
+
+    @Test func aPollSeesEveryTaskThatWasAcceptedOrReleasedBeforeIt() throws {
+        let cluster = try APICluster(nodes: 3)
+        for round in 0..<10 {
+            #expect(try cluster.lease(at: 1).isEmpty)
+            try cluster.submit(at: round % 3)
+            try cluster.finish(try #require(try cluster.lease(at: 1).first).lease, .released)
+            try cluster.finish(try #require(try cluster.lease(at: 1).first).lease, .completed(Array("1".utf8)))
+        }
+    }
+
+    @Test(arguments: [false, true]) func aNewClusterReplicatesItsFirstTasks(hasRedis: Bool) throws {
+        var settings = WorldSettings(seed: 1, nodes: 3)
+        settings.hasRedis = hasRedis
+        let cluster = try APICluster(settings, waitsForReplicas: false)
+        var waiting = Set(0..<3)
+        try cluster.wait(for: "each node to have been ready once") {
+            waiting = try waiting.filter { try cluster.request("GET", "/readyz", at: $0).status != 200 }
+            return waiting.isEmpty
+        }
+        for node in 0..<3 {
+            #expect(
+                try cluster.request("POST", "/api/tasks", #"{"task_type": "run_number"}"#, at: node)["durability.level"]
+                    == "replicated")
+        }
+    }
+
+    @Test func minCopiesPrefersARejectionToASingleCopy() throws {
+        let cluster = try APICluster(nodes: 2) { $0.minCopies = 2 }
+        try cluster.submit(at: 0)
+        cluster.world.nodes[1].leave()
+        try cluster.wait(for: "the node to leave") { cluster.world.running.count == 1 }
+        try cluster.wait(for: "the node to be unready") {
+            try cluster.request("GET", "/readyz").text.contains("--min-copies")
+        }
+        for (path, body) in [
+            ("/api/tasks", #"{"task_type": "work"}"#), ("/api/tasks", #"{"task_type": "work", "ordering_key": "k"}"#),
+            ("/api/workflows", #"{"chain": [{"task_type": "work"}]}"#),
+        ] {
+            #expect(try cluster.request("POST", path, body).status == 503, "\(body)")
+        }
+        cluster.world.nodes[1].start()
+        try cluster.waitUntilReplicated()
+        try cluster.submit(at: 0)
+    }
+
+    @Test func aTaskOfALedgerThatWasJustLostIsNotReportedAsUnknown() throws {
+        let cluster = try APICluster(nodes: 3) { $0.copies = 1 }
+        let id = try cluster.submit(at: 2)
+        cluster.world.nodes[2].crash(.kill)
+        cluster.world.addNode(named: cluster.world.nodes[2].name).start()
+        try cluster.wait(for: "the loss") { cluster.world.nodes[0].look { $0.view?.losses.isEmpty } == false }
+        cluster.world.run(for: .seconds(3))
+        #expect(try cluster.request("GET", "/api/tasks/\(id)", at: 0).status == 503)
+        try cluster.wait(for: "the final answer") {
+            try cluster.request("GET", "/api/tasks/\(id)", at: 0).status == 404
+        }
+    }
+}

@@ -1,0 +1,128 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulation
+
+/// Results, files, signals and failed workflows live as long as promised, and no longer.
+@Suite struct RetentionTests {
+    @Test(arguments: ["emptied Redis", "restore", "no Redis"]) func filesAndSignalsOutliveOtherOutcomes(event: String)
+        throws
+    {
+        let cluster = try APICluster {
+            ($0.retention.archivedOutcomes, $0.retention.keptOutcomes, $0.hasRedis) = (2, 2, event != "no Redis")
+            $0.inlineResultBytes = 200
+        }
+        let contents = ["\"small\"", "\"\(String(repeating: "x", count: 500))\""]
+        let files = try contents.map { try cluster.post("/api/files?ttl=604800", $0) }
+        try cluster.post("/api/signals/x", "7")
+        try cluster.churn(10)
+        if event == "restore" { try cluster.replaceByRestoredBackup(nodes: 2) } else { cluster.world.redis?.flush() }
+        #expect(try files.map { try cluster.request("GET", "/api/files/\($0)").text } == contents)
+        #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "false")
+        try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
+    }
+
+    /// Apus 1.2 wrote backups with the name of a signal but without its value.
+    @Test func aSignalWhoseValueIsLostCanBeSentAgain() throws {
+        let (old, cluster) = (try APICluster(), try APICluster { $0.seed = 2 })
+        try old.post("/api/signals/x", "7")
+        let keys = String(decoding: try old.backup(), as: UTF8.self).split(separator: "\n").filter {
+            $0.hasPrefix(#"{"kind":"key""#)
+        }
+        let lines = Array((keys.joined(separator: "\n") + "\n").utf8)
+        #expect(try cluster.call { try? await $0.restore(lines, RestoreOptions()).keys } == 1)
+        #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "true")
+        try cluster.wait(for: try cluster.submit(#""depends_on": [{"signal": "x"}]"#), toBe: "pending")
+    }
+
+    @Test func aRestoredWorkflowTakesMoreSteps() throws {
+        let cluster = try APICluster(nodes: 2)
+        let id = try cluster.post(
+            "/api/workflows", #"{"more": true, "tasks": [{"ref": "a", "task_type": "work"}]}"#, at: 1)
+        try cluster.replaceByRestoredBackup(nodes: 1)
+        try cluster.post("/api/workflows/\(id)/tasks", #"{"last": true, "tasks": [{"ref": "b", "task_type": "work"}]}"#)
+        #expect(try cluster.work().sorted() == ["a", "b"])
+    }
+
+    @Test func signalsAndFilesAreRejectedAtTheirCapacityAndTasksAreNot() throws {
+        let cluster = try APICluster { $0.retention.storedValueBytes = 3000 }
+        let responses = try (0..<8).map { try cluster.request("POST", "/api/signals/s\($0)?ttl=3", "1") }
+        #expect(responses[0].status == 200 && responses[7].status == 503)
+        #expect(responses[7].text.contains("capacity for signals and files"))
+        #expect(try cluster.request("POST", "/api/files", "\"\(String(repeating: "x", count: 900))\"").status == 503)
+        try cluster.submit(#""idempotency_key": "k""#)
+        cluster.world.run(for: .seconds(4))
+        #expect(try cluster.request("POST", "/api/signals/s7", "1")["recorded"] == "true")
+    }
+
+    @Test(arguments: [false, true]) func nothingIsServedAfterItsResultTTL(hasRedis: Bool) throws {
+        let cluster = try APICluster(nodes: 2) { $0.hasRedis = hasRedis }
+        let id = try cluster.submit(#""payload": "secret", "result_ttl": 2"#)
+        let workflow = try cluster.submitWorkflow(["a": #""payload": "secret", "result_ttl": 2"#])
+        try cluster.work()
+        #expect(try cluster.get(id)["payload"] == "secret")
+        cluster.world.run(for: .seconds(2))
+        for path in ["/api/tasks/\(id)", "/api/tasks/\(id)/events", "/api/workflows/\(workflow)"] {
+            #expect(try cluster.request("GET", path).status == 410, "\(path)")
+        }
+        #expect(try cluster.request("GET", "/api/tasks")["tasks"] == "[]")
+        #expect(!String(decoding: try cluster.backup(), as: UTF8.self).contains(id))
+        #expect(
+            try cluster.request("POST", "/api/tasks", #"{"task_type": "work", "depends_on": ["\#(id)"]}"#).status == 422
+        )
+    }
+
+    @Test func aStepIsNotServedForTheLongerTTLOfAnotherStep() throws {
+        let cluster = try APICluster()
+        let id = try cluster.submitWorkflow(["short": #""result_ttl": 2"#, "long": ""])
+        let (short, long) = (try cluster.step("short", of: id), try cluster.step("long", of: id))
+        try cluster.work()
+        cluster.world.run(for: .seconds(2))
+        #expect(try cluster.get(short).status == 410 && cluster.get(long).status == 200)
+    }
+
+    @Test func aFailoverDoesNotExtendALifetimeInRedis() throws {
+        let cluster = try APICluster()
+        let id = try cluster.submit(#""result_ttl": 8"#)
+        try cluster.work()
+        let end = cluster.world.now + .seconds(8)
+        cluster.world.run(for: .seconds(3))
+        cluster.world.redis?.flush()
+        try cluster.restart(0)
+        cluster.world.run(for: end - cluster.world.now + .milliseconds(200))
+        #expect(try cluster.get(id).status == 410)
+    }
+
+    @Test func aFailedWorkflowCanBeRetriedAfterManyRollingRestarts() throws {
+        let cluster = try APICluster(nodes: 2)
+        let id = try cluster.submitWorkflow(["a": "", "b": #""depends_on": ["a"]"#])
+        try cluster.work(failing: ["b"])
+        for round in 0..<(Limits.rememberedLedgers + 3) {
+            let node = cluster.world.nodes[round % 2]
+            try cluster.churn(1)
+            node.leave()
+            try cluster.wait(for: "the node to leave") { !node.isUp }
+            node.start()
+            try cluster.waitUntilReplicated()
+        }
+        try cluster.post("/api/workflows/\(id)/retry")
+        #expect(try cluster.work() == ["b"])
+    }
+
+    @Test func aRestoreKeepsATaskScheduledThatMayStartOnlyOnce() throws {
+        let cluster = try APICluster()
+        let later = try cluster.submit(#""delay": 2592000, "delivery": "at_most_once""#)
+        let due = try cluster.submit(#""delivery": "at_most_once""#)
+        try cluster.replaceByRestoredBackup()
+        #expect(try cluster.get(later)["status"] == "scheduled" && cluster.get(due)["status"] == "failed")
+    }
+
+    @Test func nodesWithLargeResultsLeaveTogetherWithoutWaiting() throws {
+        let cluster = try APICluster(nodes: 3) { $0.inlineResultBytes = 200 }
+        for node in 0..<3 { try cluster.post("/api/files", "\"\(String(repeating: "x", count: 500))\"", at: node) }
+        for node in cluster.world.nodes { node.leave() }
+        try cluster.wait(for: "all nodes to leave", upTo: .seconds(5)) { cluster.world.running.isEmpty }
+    }
+}
