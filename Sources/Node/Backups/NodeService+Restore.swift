@@ -29,7 +29,7 @@ extension NodeService {
             _ = try await change(all: report.paused.map { .queue($0, [.isPaused(true)]) })
         }
         let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
-        // Somebody has paused these queues since the backup, perhaps because of the incident that led to the restore.
+        // These queues were paused after the backup, perhaps because of the incident that led to the restore.
         let stillPaused = settings.filter { $0.resumesQueue && node.view?.settings.queue($0.name).isPaused == true }
             .map(\.name)
         func operation(_ setting: BackupSetting) -> SettingsOperation {

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// What clients are told while a ledger has fewer copies than it should.
+/// Readiness and responses to clients while a ledger has too few copies.
 ///
 /// - With `minCopies`, a ledger with fewer copies accepts nothing.
 /// - After a start, the node is not ready and holds its responses until its ledger has the replicas that its peers can provide.

@@ -71,7 +71,8 @@ extension TaskOwner {
     }
 
     /// The registry holds the outcome. The newest of these stay in the ledger for quick answers; older ones are forgotten
-    /// here. A ledger of a founder who is gone forgets all but dead letters once newer ones are (`Limits.rememberedLedgers`).
+    /// here. Of the ledgers whose founders are gone, all but the newest `Limits.rememberedLedgers` keep only dead letters, signals,
+    /// files and failed workflows.
     ///
     /// - Parameter token: of the outcome that it holds: there may be a later one by now.
     public mutating func archived(_ id: TaskID, under token: Token) {

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import ApusService
 
-/// A client that makes a backup. It goes on at the next node when it gets no page, and gives up after a while. Then it restores
+/// A client that makes a backup. It tries the next node when it gets no page, and gives up after a while. Then it restores
 /// the backup into the same cluster, which must bring no task back: `LedgerHistory` rejects each `restored` entry.
 extension Clients {
     private static let backupTime = Duration.seconds(40)

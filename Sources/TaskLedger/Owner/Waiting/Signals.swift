@@ -33,7 +33,7 @@ struct SignalTracker: Sendable {
 /// - A waiter depends on the signal's name. Its first run resolves the name when it is submitted. Each later run resolves it
 ///   again, because the earlier task may have expired and another one may hold the value.
 /// - A signal without a value exists only for its waiters. Their owners ask about it every `Limits.parentInterval`, so one that
-///   nobody has asked about between two sweeps expires.
+///   no owner has asked about between two sweeps expires.
 extension TaskOwner {
     public var hasSignalLookups: Bool { !signals.isResolving && !signals.unresolved.isEmpty }
 

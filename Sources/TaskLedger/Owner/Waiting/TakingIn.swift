@@ -105,7 +105,7 @@ extension TaskOwner {
         record(.bound([KeyBinding(name: name, body: body, task: task, until: max(until, earlier))]), in: index)
     }
 
-    /// Without a registry a signal that had to make room is gone: its name is free.
+    /// Apus 1.2 evicted signals from their ledger. Without a registry such a value is lost, and its name is free.
     func mayKnowValue(of signal: TaskID, in index: Int) -> Bool {
         settings.hasRegistry || signal.ledgerTag != TaskID.tag(of: ledgers[index].primary.id)
             || ledgers[index].primary.state.has(signal)

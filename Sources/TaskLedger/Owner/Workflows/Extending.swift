@@ -39,7 +39,7 @@ extension TaskOwner {
             ledgers[index].primary.whenCommitted(.accepted(request: request))
             return .done
         }
-        // After a takeover not all refs are known yet, and during a retry not all steps have been restarted.
+        // After a failover not all refs are known yet, and during a retry not all steps have been restarted.
         guard ledgers[index].inheritance == nil, !record.isMending else { return .full }
         let members = members(of: record, in: index)
         let gate =

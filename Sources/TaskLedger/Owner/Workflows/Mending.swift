@@ -16,7 +16,7 @@ public struct NewPayload: Hashable, Sendable {
 ///
 /// 1. `amended` gives steps their new payloads, and `retried` of the workflow itself begins its next run. The client is answered then.
 /// 2. While the record of the workflow says `isMending`, its owner begins a new run of each step that has ended without success.
-///    `WorkflowRetry` says which other steps run again. No child is told an end meanwhile.
+///    `WorkflowRetry` says which other steps run again. Dependent steps stay blocked during this phase.
 /// 3. `released` of the workflow says that this is done. A new owner that finds it missing goes through the steps again.
 ///
 /// Compensations and callbacks name the run that has made them, so a second failure is undone and told anew.
