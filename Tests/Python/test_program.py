@@ -1,5 +1,6 @@
 """`python -m apus worker`: handlers run in processes that can be ended, whatever they do."""
 
+import contextlib
 import os
 import pathlib
 import shutil
@@ -42,7 +43,9 @@ class Worker(Program):
     def kill(self):
         super().kill()
         for process in self.processes():
-            os.kill(process, signal.SIGKILL)
+            # It may have exited with its parent since it was listed.
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process, signal.SIGKILL)
 
 
 @pytest.fixture
