@@ -124,9 +124,13 @@ import Testing
         }
         running.cancel()
         await #expect(throws: CancellationError.self) { _ = try await running.value }
-        // It is gone, or waits to be collected.
-        let state = try? String(contentsOfFile: "/proc/\(child ?? 0)/stat", encoding: .utf8)
-        #expect(state == nil || state?.contains(") Z ") == true, "\(state ?? "")")
+        // A killed process takes a moment to exit. Then it is gone, or a zombie.
+        while let state = try? String(contentsOfFile: "/proc/\(child ?? 0)/stat", encoding: .utf8),
+            !state.contains(") Z ")
+        {
+            try #require(.now < deadline, "\(state)")
+            await Task.yield()
+        }
     }
 
     /// A program that leaves something behind, which holds its pipes, has ended all the same.
