@@ -32,6 +32,8 @@ extension NodeService {
         // Between two requests of a busy worker its owners hear nothing new.
         var isNews = await !actors.desk.remembers(request.worker, held)
         var isAll = request.holding != nil && isNews
+        // If the worker has polled another node in between, its owners notify that node until they hear from this one.
+        var needsRenewal = !isNews && !held.isEmpty
         /// How often in a row owners had nothing for it: what they have may be for others, of another queue, say.
         var misses = 0
         while true {
@@ -56,8 +58,9 @@ extension NodeService {
                 return .tasks(tasks, stopped: stopped)
             }
             let interest = WorkerInterest(taskTypes: request.taskTypes, wanted: UInt32(clamping: wanted))
-            await actors.desk.wait(
-                visitor, for: interest, atMost: min(left, request.silence / 3), isEager: misses <= Limits.eagerMisses)
+            needsRenewal = needsRenewal && !isNews
+            let timeout = min(left, request.silence / 3, needsRenewal ? Limits.deskMemory : left)
+            await actors.desk.wait(visitor, for: interest, atMost: timeout, isEager: misses <= Limits.eagerMisses)
             let news = await actors.desk.takeNews(visitor)
             if !news.finished.isEmpty { misses = 0 }
             held.removeAll { news.finished.contains($0) }

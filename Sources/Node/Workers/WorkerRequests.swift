@@ -147,7 +147,11 @@ actor WorkerRequests {
     }
 
     private func wake(_ worker: NodeName, isNewsDue: Bool = false) {
-        if isNewsDue { present[worker]?.isNewsDue = true }
+        if isNewsDue {
+            present[worker]?.isNewsDue = true
+            // The worker may be between two requests, or its request may end first: the next one has to contact the owners.
+            memories.remove(worker)
+        }
         guard let continuation = present[worker]?.wake else {
             present[worker]?.isCalled = true
             return
@@ -224,9 +228,9 @@ actor WorkerRequests {
         return node.now - memory.renewedAt < Limits.deskMemory && memory.held == Set(held)
     }
 
-    /// The worker is told that it has these, or its owners were.
+    /// Caches the worker's leases, unless an owner's notification has arrived since the owners were last contacted.
     func remember(_ visitor: Visitor, _ held: [WorkerLease], isRenewed: Bool) {
-        guard isPresent(visitor) else { return }
+        guard isPresent(visitor), present[visitor.worker]?.isNewsDue == false else { return }
         let now = node.now
         // What is too old to be known was not renewed since.
         let renewedAt =
