@@ -29,6 +29,10 @@ def get(path):
     return "GET", path, None
 
 
+MISSPELT = {"task_type": "apus.workflow", "payload": {"tasks": [step("a", task_type="eccho")]}}
+REPLACING = {"task_type": "fail", "max_retries": 0, "unique": {"key": "replaced", "on_repeat": "replace"}}
+
+
 #: In a path or a body `#0` stands for the first id that was answered, `#1` for the second.
 REQUESTS = {
     "fields that are wrong": [
@@ -210,6 +214,20 @@ REQUESTS = {
             step("later", delay=600, depends_on=["ship"])]}), get("/api/workflows/#0?until=over"),
         ("POST", "/api/dead-letters/retry", {"ids": ["#2"]}), get("/api/workflows/#0?until=over"), get("/api/tasks/#1"),
         ("POST", "/api/signals/brief?ttl=0", 1), ("POST", "/api/signals/brief?ttl=60", 1)],
+    "unknown types in a nested workflow": [
+        task(**MISSPELT), task(task_type="apus.workflow", payload={"chain": [MISSPELT]}), ("POST", "/api/workflows", {"chain": [MISSPELT]}),
+        task(task_type="apus.workflow", payload={"tasks": [step("a", compensate={"task_type": "eccho"})]}),
+        ("PUT", "/api/schedules/nested", {"interval": 600, "task": MISSPELT}),
+        ("PUT", "/api/subscriptions/nested", {"topic": "nested", "task": MISSPELT})],
+    "a retry after a signal has failed": [
+        ("POST", "/api/tasks", {"task_type": "gather", "depends_on": [{"signal": "late"}]}), get("/api/tasks/#0"),
+        ("POST", "/api/tasks/#1/fail", {}), get("/api/tasks/#0?wait=20"), ("POST", "/api/signals/late", 7), ("POST", "/api/tasks/#1/retry", None),
+        ("POST", "/api/tasks/#0/retry?until=accepted", None), get("/api/tasks/#0?wait=20")],
+    "a retry of a replaced payload": [
+        task(**REPLACING, delay=0), get("/api/tasks/#0?wait=20"), task(**REPLACING), ("POST", "/api/tasks/#0/retry", None),
+        ("DELETE", "/api/tasks/#1", None), ("POST", "/api/tasks/#0/retry?until=accepted", None), get("/api/tasks/#0?wait=20"),
+        task(**REPLACING, delay=0, payload={"times": 0}), get("/api/tasks/#2?wait=20"), ("POST", "/api/tasks/#0/retry", None),
+        ("POST", "/api/tasks/#0/retry?until=accepted", {"payload": {"times": 0}}), get("/api/tasks/#0?wait=20")],
     "mending": [
         ("POST", "/api/workflows", {"on_failure": {"task_type": "noop"}, "tasks": [
             step("pay", compensate={"task_type": "noop"}), step("send", task_type="fail", max_retries=0, depends_on=["pay"])]}),
@@ -245,12 +263,18 @@ class Asker:
             if path.endswith("/retry") and "/workflows/" in path and status == 200:
                 # And while they begin anew.
                 return status, {"id": answer["id"]}
-            if not until or answer["finished_at"]:
+            if until == "accepted" and status == 200:
+                # The task may already have moved on when a node responds.
+                return status, {"id": answer["id"]}
+            if until != "over" or answer["finished_at"]:
                 return status, answer
 
     def _plain(self, status, answer, body):
         if status == 200 and answer and answer.get("id") and answer["id"] not in self.ids:
             self.ids += [answer["id"], *(task["id"] for task in answer.get("tasks", []))]
+        if status == 200 and answer:
+            # The id of a signal's task appears only among the dependencies of the tasks that wait for it.
+            self.ids += [id for id in answer.get("depends_on", []) if id not in self.ids]
         if status == 200 and isinstance(body, dict) and body.keys() & {"ordering_key", "unique"}:
             # Whether others come first is known to the home of the key alone.
             del answer["status"]

@@ -311,12 +311,14 @@ class Graph:
         return [*path[path.index(place):], place][::-1]
 
 
-def nested_errors(payload: str, now: int, defaults: Defaults) -> list[JSON]:
-    """What is wrong with the payload of a task that starts a workflow."""
+def read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:
+    """Parses the payload of a task that starts a workflow, sets the task's `nested_types`, and returns the payload's errors."""
     try:
-        graph = Graph(json.loads(payload), now, defaults)
+        graph = Graph(json.loads(spec.payload), now, defaults)
     except Problem as problem:
         return typing.cast(list[JSON], problem.document["errors"])
+    specs = [each for step in graph.steps for each in (step.spec, step.compensation) if each] + list(graph.callbacks.values())
+    spec.nested_types = [task_type for each in specs for task_type in (each.task_type, *each.nested_types)]
     detail = 'may have neither "idempotency_key" nor "more": its task submits it, once and whole'
     return [{"pointer": "", "detail": detail}] if graph.key or graph.has_more else []
 

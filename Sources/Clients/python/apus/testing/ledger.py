@@ -72,6 +72,12 @@ class Ledger:
     def knows(self, task_type: str) -> bool:
         return task_type in self.known()
 
+    def check_types(self, spec: Spec, place: str = "") -> None:
+        """Rejects a task whose type, or a type in its nested workflow, has no handler. `place`: its JSON pointer in the request."""
+        for task_type in (spec.task_type, *spec.nested_types):
+            if not self.knows(task_type):
+                raise unknown_types([task_type], self.known(), place + ("/task_type" if task_type == spec.task_type else "/payload"))
+
     def new_id(self) -> str:
         """Ids ascend."""
         text = f"{self.now:012x}7{0:03x}{0x8000 << 48 | next(self._numbers):016x}"
@@ -80,8 +86,7 @@ class Ledger:
     def check(self, specs: collections.abc.Sequence[Spec]) -> None:
         """Refuses what a node refuses."""
         for spec in specs:
-            if not self.knows(spec.task_type):
-                raise unknown_types([spec.task_type], self.known(), "/task_type")
+            self.check_types(spec)
             missing = [position for position, id in enumerate(spec.depends_on) if not self.exists(id)]
             if missing:
                 raise Problem("invalid-input", "it depends on tasks that do not exist; nothing was accepted", [

@@ -97,6 +97,8 @@ class Spec:
     unique: Unique | None = None
     group: str | None = None
     after_group: str | None = None
+    #: For a task that starts a workflow: the types of that workflow's tasks, at any depth.
+    nested_types: list[str] = dataclasses.field(default_factory=list)
     #: What it does when a step of that group does not complete, and after how long it begins in any case.
     on_group_failure: str = "cancel"
     patience: int | None = None

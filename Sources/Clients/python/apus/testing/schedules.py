@@ -11,7 +11,7 @@ import zoneinfo
 from .cron import cron, interval
 from .fields import DAY, HORIZON, NAME, NAME_BYTES, NAME_RULE, Reader, kind, rfc3339
 from .ledger import Ledger
-from .problems import JSON, Problem, quoted, unknown_types
+from .problems import JSON, Problem, quoted
 from .records import NODE, Raw, Spec
 from .submissions import Defaults, Submission
 
@@ -76,9 +76,7 @@ class Schedules:
         if not NAME.fullmatch(name):
             raise Problem.at("schedule", f"{NAME_RULE}, got {quoted(name)}")
         schedule = self._read(name, body)
-        type = schedule.task.task_type
-        if not self.ledger.knows(type):
-            raise unknown_types([type], self.ledger.known(), "/task/task_type")
+        self.ledger.check_types(schedule.task, "/task")
         known = self.all.get(name)
         schedule.created_at, schedule.changed_at = known.created_at if known else self.ledger.now, self.ledger.now
         schedule.version = known.version + 1 if known else 1

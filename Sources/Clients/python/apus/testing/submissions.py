@@ -198,11 +198,11 @@ class Submission:
                 reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
         elif spec.task_type == NESTED:
             # Graphs are made of submissions.
-            from .graphs import nested_errors
+            from .graphs import read_nested
 
             if spec.delivery == "at_most_once":
                 reader.report("/delivery", "a task that waits for a workflow starts twice")
-            for error in nested_errors(spec.payload, self.now, defaults):
+            for error in read_nested(spec, self.now, defaults):
                 reader.report("/payload" + error["pointer"], error["detail"])
 
     def _read_idempotency_window(self, value: typing.Any, place: str) -> None:

@@ -8,7 +8,7 @@ import typing
 from .answering import Answer, Answering, Query
 from .fields import NAME, NAME_RULE, Reader, kind
 from .graphs import Graph
-from .problems import JSON, Problem, hint, pointer, quoted, unknown_types, written
+from .problems import JSON, Problem, hint, pointer, quoted, written
 from .submissions import Submission
 
 _TOPIC = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
@@ -118,9 +118,8 @@ class TopicRoutes(Answering):
                 places = "a message has {{payload}}, members as {{payload.order.id}}, and {{topic}}"
                 reader.report("/task/payload", f"has {{{{{path}}}}}: {places}")
                 break
-        type = submission.spec.task_type
-        if not reader.errors and not self.ledger.knows(type):
-            raise unknown_types([type], self.ledger.known(), "/task/task_type")
+        if not reader.errors:
+            self.ledger.check_types(submission.spec, "/task")
 
     def POST_topics_x(self, topic: str, query: Query, body: typing.Any) -> Answer:
         self.check(query)

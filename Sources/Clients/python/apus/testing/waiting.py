@@ -6,7 +6,7 @@ import dataclasses
 
 from .fields import DAY, HORIZON
 from .ledger import Ledger
-from .problems import JSON, written
+from .problems import JSON, Problem, written
 from .records import PAYLOAD_BYTES, SIGNAL, WAIT, Awaited, Spec, Task, Unique
 
 _AWAITED = 100
@@ -66,6 +66,23 @@ class WaitingLedger(Ledger):
             self.keys["\0", spec.ordering_key] = "", task.id, self.now + spec.unique.until
         return task
 
+    def retry(self, task: Task, payload: str | None = None) -> None:
+        is_signal = task.spec.task_type == WAIT and task.spec.unique is not None
+        if not task.is_open and task.status != "completed" and (is_signal or not payload) and self._is_superseded(task, is_signal):
+            successor = "a newer task represents its signal" if is_signal else "a newer submission with its unique key has replaced it"
+            raise Problem("wrong-state", f"task {task.id} is obsolete: {successor}", id=task.id)
+        super().retry(task, payload)
+
+    def _is_superseded(self, task: Task, is_signal: bool) -> bool:
+        """Whether a new run would hide a signal's value, or override a newer payload of a `replace` key."""
+        unique, lane = task.spec.unique, task.spec.ordering_key
+        if not unique or not lane:
+            return False
+        if is_signal:
+            return bool(self.lanes[lane] or self.bound(("\0", lane)))
+        return unique.on_repeat == "replace" and any(
+            other.spec.ordering_key == lane and other.id > task.id and (other.is_open or other.attempt > 0) for other in self.tasks.values())
+
     # Tasks that a client completes
 
     def signal(self, name: str, patience: int | None) -> Task:
@@ -78,6 +95,15 @@ class WaitingLedger(Ledger):
             task.expires = self.now + expiry
             self.follow(task)
         return task
+
+    def go_on(self, task: Task) -> None:
+        """A new run looks up by name the signals that have no value yet: the task that represented one may have failed or expired."""
+        for position, id in enumerate(task.spec.depends_on):
+            parent = self.tasks.get(id)
+            if parent and id not in task.parents and parent.spec.task_type == WAIT and parent.spec.unique:
+                current = task.spec.depends_on[position] = self.signal(parent.spec.metadata["signal"], task.spec.expiry).id
+                self.children[current].append(task.id)
+        super().go_on(task)
 
     def is_at_its_turn(self, task: Task) -> bool:
         return self._verdict(task) == "runs"

@@ -158,7 +158,7 @@ class Workflows:
 
     def _check(self, steps: list[Step], callbacks: dict[str, Spec]) -> None:
         specs = [step.spec for step in steps] + [step.compensation for step in steps if step.compensation] + list(callbacks.values())
-        unknown = sorted({spec.task_type for spec in specs if not self.ledger.knows(spec.task_type)})
+        unknown = sorted({name for spec in specs for name in (spec.task_type, *spec.nested_types) if not self.ledger.knows(name)})
         if unknown:
             raise unknown_types(unknown, self.ledger.known(), "/tasks", "unknown task types")
         for place, step in enumerate(steps):
