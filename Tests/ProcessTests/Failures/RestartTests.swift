@@ -38,6 +38,8 @@ extension ProcessTests {
                     return runs.count >= 60 && Set(runs.map(\.node)).count == 3
                 }
                 let recorded = try await ended(cluster)
+                // Paused first: a survivor that notices the first kill removes that node from the voters, and a lost disk is then a second failure.
+                for node in cluster.nodes { try node.signal(SIGSTOP) }
                 for node in cluster.nodes.shuffled(using: &random) { try node.signal(SIGKILL) }
                 for node in cluster.nodes { try await node.reap() }
                 let before = try cluster.runs()
