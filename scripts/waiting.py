@@ -33,7 +33,7 @@ def _urls(cluster: Cluster) -> list[str]:
 def _client(cluster: Cluster, first: int = 0) -> apus.Client:
     """It asks one node for as long as that answers."""
     client = apus.Client(*_urls(cluster), timeout=60)
-    client._steps._nodes.current = first
+    client._operations._nodes.current = first
     return client
 
 

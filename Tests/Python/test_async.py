@@ -61,7 +61,7 @@ def test_many_wait_without_threads(run):
         except apus.Refused as refused:
             assert "delay" in str(refused)
 
-    with apus._worker(slots=20).running():
+    with apus.default_worker(slots=20).running():
         # Each loop has connections of its own.
         asyncio.run(main())
         asyncio.run(main())
@@ -120,16 +120,12 @@ def test_an_answer_in_pieces(run):
         assert program.code() == 0 and program.output.strip() == "{'a': 1} {'a': 1}", program.output
 
 
-def test_a_file_without_its_folder_says_what_is_missing(run):
+def test_the_single_file_has_everything_but_the_relay(run):
     program = run("""
     import apus
 
-    for ask in (lambda: apus.AsyncClient, lambda: apus.resume, lambda: apus.task(chunk=7)(print)):
-        try:
-            ask()
-        except ImportError as error:
-            print(error)
+    print(apus.__file__.endswith("apus.py"), apus.AsyncClient.__name__, apus.resume.__name__, apus.Workflow.__name__)
+    apus.Relay
     """)
-    assert program.code() == 0, program.output
-    assert program.output.splitlines() == [
-        f"apus.{name} needs the folder `apus` that lies beside apus.py" for name in ("AsyncClient", "resume", "Chunks")]
+    assert program.code() == 1 and program.output.startswith("True AsyncClient resume Workflow"), program.output
+    assert "ImportError: apus.Relay is not part of the single file apus.py: install the package" in program.output

@@ -120,14 +120,14 @@ def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_facto
 @pytest.fixture
 def shop(monkeypatch):
     """Functions in a cluster in memory. The codec that a test sets ends with it."""
-    monkeypatch.setattr(apus, "_codec", apus._NoCodec())
+    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.PlainCodec())
     with apus.testing.Cluster() as cluster:
         yield cluster
 
 
 def stored(cluster, id):
     """A task as nodes have it."""
-    return cluster.client._steps._nodes.ask("GET", f"/api/tasks/{id}")
+    return cluster.client._operations._nodes.request("GET", f"/api/tasks/{id}")
 
 
 def test_the_form_is_one_that_other_languages_can_read_and_tests_see_plain_values(shop):
@@ -157,24 +157,25 @@ def test_a_worker_that_cannot_decode_leaves_the_task_to_another(shop, has_anothe
 
     plain = shout.submit("plain")
     apus.use_codec(zlib.compress, zlib.decompress)
-    right, encoded = apus._codec, shout.submit("encoded")
-    apus._codec = apus._NoCodec()
+    right, encoded = apus.codec._installed_codec, shout.submit("encoded")
+    apus.codec._installed_codec = apus.codec.PlainCodec()
     if has_another:
         apus.use_codec(base64.b16encode, base64.b16decode)
-    wrong = apus._codec
+    wrong = apus.codec._installed_codec
     assert plain.result() == "PLAIN" and encoded.status() == "scheduled"
     assert [failure.type for failure in shop.failures] == ["undecodable"]
-    apus._codec = right
+    apus.codec._installed_codec = right
     shop.advance(minutes=2)
     assert encoded.result() == "ENCODED"
-    apus._codec = wrong
+    apus.codec._installed_codec = wrong
     with pytest.raises(apus.Undecodable, match="another codec or key" if has_another else "no codec"):
         encoded.result()
     assert shop.client.result(shop.client.submit("after", depends_on=[encoded])) == "not asked"
 
 
 def test_long_loops_and_the_limit_of_checkpoints_count_encoded_bytes(shop, monkeypatch):
-    monkeypatch.setattr(apus, "_LOOK", -1)
+    monkeypatch.setattr(apus.loops, "_FIRST_SAVE_SECONDS", -1)
+    monkeypatch.setattr(apus.loops, "_SAVE_INTERVAL_SECONDS", -1)
     apus.use_codec(bytes, bytes)
     seen = []
 
@@ -216,4 +217,4 @@ def test_functions_that_do_not_fit_are_refused_at_once(shop):
         apus.use_codec(bytes.hex, bytes.fromhex)
     with pytest.raises(TypeError, match="two functions"):
         apus.use_codec("zlib", None)
-    assert type(apus._codec) is apus._NoCodec
+    assert type(apus.codec._installed_codec) is apus.codec.PlainCodec

@@ -170,14 +170,14 @@ def test_a_stop_just_before_a_question_is_heard(run):
 
         worker = apus.Worker(sys.argv[1], stop_seconds=float("inf"))
         worker.task("heard")(lambda: 1)
-        once, asked = apus._Nodes.once, []
+        once, asked = apus.Transport.request_once, []
 
         def stop_first(self, *arguments, **more):
             asked.append(1)
             if len(asked) == 2: worker.stop()
             return once(self, *arguments, **more)
 
-        apus._Nodes.once = stop_first
+        apus.Transport.request_once = stop_first
         worker.run()
         """)
     assert program.code(10) == 0, program.output

@@ -207,7 +207,7 @@ def test_one_trace_goes_from_the_submission_to_the_attempt(run):
             raise ValueError("no")
         return inner.submit().result()
 
-    with apus._worker().running():
+    with apus.default_worker().running():
         with trace.get_tracer("shop").start_as_current_span("order") as order:
             of = format(order.get_span_context().trace_id, "032x")
             assert outer.submit(False).result() == of

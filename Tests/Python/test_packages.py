@@ -106,7 +106,7 @@ def test_a_git_url(environment, tmp_path, node):
     # Who works on it has it from the checkout.
     run(*PIP, python, "install", "--editable", "Sources/Clients/python", folder=repository)
     found = run(python, "-c", "import apus, apus.testing; print(apus.__file__)", folder=tmp_path)
-    assert found.strip() == f"{repository}/Sources/Clients/python/apus.py"
+    assert found.strip() == f"{repository}/Sources/Clients/python/apus/__init__.py"
 
 
 def test_a_copy_of_the_file_and_its_folder(tmp_path, node):

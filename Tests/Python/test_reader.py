@@ -34,7 +34,7 @@ def parts(text, draw):
 
 def read(packets, method="GET"):
     """Then the connection ends."""
-    reader = apus._Reader(method)
+    reader = apus.transport.http.ResponseParser(method)
     return next(answer for packet in [*packets, b""] if (answer := reader.take(packet)))
 
 
@@ -82,9 +82,9 @@ def test_a_head_has_a_limit():
     def head(count):
         return b"HTTP/1.1 204 ".ljust(count - 4, b"x") + b"\r\n\r\n"
 
-    assert read([head(apus._Reader.HEAD_BYTES)]).status == 204
+    assert read([head(apus.transport.http.ResponseParser.HEAD_BYTES)]).status == 204
     with pytest.raises(ConnectionError, match="no HTTP"):
-        read([head(apus._Reader.HEAD_BYTES + 1)])
+        read([head(apus.transport.http.ResponseParser.HEAD_BYTES + 1)])
 
 
 def test_no_header_brings_another_one():
@@ -96,4 +96,4 @@ def test_no_header_brings_another_one():
     ("https://Example.org/apus", "example.org"), ("http://example.org:80", "example.org"), ("[::1]:8000", "[::1]:8000"),
     ("https://bücher.example:80", "xn--bcher-kva.example:80")])
 def test_the_host_is_named_as_browsers_do(url, host):
-    assert f"\r\nHost: {host}\r\n".encode() in apus._request(apus._Address.of(url), "GET", "/", None, None)
+    assert f"\r\nHost: {host}\r\n".encode() in apus.transport.http.build_request(apus.transport.http.Address.of(url), "GET", "/", None, None)

@@ -93,9 +93,10 @@ else:
 
 
 def test_typed_calls_at_an_earlier_node(run, earlier_node):
-    """That takes a type only once a worker has asked for it."""
-    early = run(TYPED, "call", url=earlier_node.url, beside=True)
-    assert early.code() == 0 and "refused:" in early.output and "worker" in early.output, early.output
+    """A 1.1 node accepts a type only after a worker has requested it. Later nodes accept what a typed call declares."""
+    if "/api/apps" not in earlier_node.ask("GET", "/openapi.json")["paths"]:
+        early = run(TYPED, "call", url=earlier_node.url, beside=True)
+        assert early.code() == 0 and "refused:" in early.output and "worker" in early.output, early.output
     run(TYPED, "work", url=earlier_node.url, beside=True)
     earlier_node.ended(earlier_node.submit("add", {"a": 1}))
     earlier_node.ended(earlier_node.submit("double", {"rows": 1}))

@@ -187,10 +187,10 @@ def test_a_worker_with_functions_of_its_own():
 
 
 def test_nothing_is_left_of_it(cluster):
-    before = apus.time
+    before = apus.operations.time
     with Cluster() as inner:
         inner.client.submit("echo")
-    assert apus.time is before
+    assert apus.operations.time is before
     assert cluster.tasks == []
 
 
@@ -242,6 +242,6 @@ def test_fixtures_in_a_project(tmp_path):
     done = subprocess.run(
         check=False, args=[sys.executable, "-m", "pytest", "-q", "-p", "apus.fixtures", "-p", "no:cacheprovider"], cwd=tmp_path,
         capture_output=True, text=True, timeout=120,
-        env=os.environ | {"PYTHONPATH": str(pathlib.Path(apus.__file__).parent), "APUS_PROGRAM": program})
+        env=os.environ | {"PYTHONPATH": str(pathlib.Path(apus.__file__).parents[1]), "APUS_PROGRAM": program})
     assert done.returncode == 0, done.stdout + done.stderr
     assert "3 passed" in done.stdout

@@ -110,7 +110,7 @@ def passed(kind: typing.Any, value: typing.Any) -> typing.Any:
     worker = apus.Worker("http://127.0.0.1:1")
     worker.task(same)
     payload = json.dumps(same.call(value, value).payload, allow_nan=False)
-    return same.definition.result.back(worker.call("same", json.loads(payload)), "result")
+    return same.definition.result.load(worker.call("same", json.loads(payload)), "result")
 
 
 @pytest.mark.parametrize("seed", range(10))

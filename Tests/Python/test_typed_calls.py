@@ -34,7 +34,7 @@ SHOP = """
 
 def test_calls_and_their_results(run):
     program = run(SHOP + """
-    with apus._worker(slots=20).running():
+    with apus.default_worker(slots=20).running():
         task = resize.submit(pathlib.Path("a.png"), width=100)
         assert task.result(timeout=30) == Size(100, 50) and task.wait() == task.status() == "completed"
         client = apus.Client()
@@ -88,7 +88,7 @@ def test_the_first_submission_comes_before_the_first_worker(run):
         raise AssertionError("it is misspelt")
     except apus.Refused as refused:
         assert refused.status == 422 and "smaller" in str(refused), refused
-    with apus._worker().running():
+    with apus.default_worker().running():
         print(first.result(), *(task.result() for task in others))
     """, beside=True)
     assert program.code() == 0 and program.output.strip() == "2 4 4", program.output

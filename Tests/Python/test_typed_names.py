@@ -16,7 +16,7 @@ from conftest import LIBRARY
 def test_types_of_nodes(node):
     """The library knows what a node runs itself. Programs, which are `exec`, need a folder."""
     served = {known["name"] for known in node.ask("GET", "/api/task-types")["task_types"] if known["nodes"]}
-    assert served == apus._OF_NODES - {"exec"}
+    assert served == apus.limits.BUILTIN_TASK_TYPES - {"exec"}
 
 
 def test_a_function_never_runs_whose_type_is_of_nodes():
@@ -82,7 +82,7 @@ def first() -> str:
     return __name__
 
 if __name__ == "__main__":
-    worker = apus._worker("http://127.0.0.1:1")
+    worker = apus.default_worker("http://127.0.0.1:1")
     print(worker.call("first", {}), worker.call("first", {}))
 """)
     done = subprocess.run(

@@ -233,13 +233,13 @@ def test_3000_steps_and_their_sum(cluster):
 
 
 def test_parts_that_are_sent_again_add_nothing(cluster, monkeypatch):
-    monkeypatch.setattr("apus.workflows._STEPS", 40)
+    monkeypatch.setattr("apus.workflows._MAX_STEPS", 40)
     order = apus.Workflow()
     paid = order.add(flow_charge.call(decimal.Decimal(5)))
     numbers = [order.add("echo", n) for n in range(101)]
     boxes = [order.add(flow_pack.call(number)) for number in numbers]
     ship = order.add(flow_ship.call(paid, boxes, to=boxes[-1]))
-    ask, sent = apus._Steps._ask, []
+    ask, sent = apus.operations.Operations._request, []
 
     async def cut_off(steps, method, path, *more, **options):
         answer = await ask(steps, method, path, *more, **options)
@@ -249,7 +249,7 @@ def test_parts_that_are_sent_again_add_nothing(cluster, monkeypatch):
         return answer
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(apus._Steps, "_ask", cut_off)
+        patch.setattr(apus.operations.Operations, "_request", cut_off)
         order.submit()
     handle = order.submit()
     assert handle.wait() == "completed" and handle[ship].result() == ["5", list(range(101)), {"item": 100}]
@@ -271,7 +271,7 @@ def test_a_mended_step_keeps_its_steps_as_arguments(cluster, policy, status, exp
 
 
 def test_a_workflow_that_fails_between_its_parts_gets_the_rest_when_it_is_mended(cluster, monkeypatch):
-    monkeypatch.setattr("apus.workflows._STEPS", 5)
+    monkeypatch.setattr("apus.workflows._MAX_STEPS", 5)
     order = apus.Workflow()
     boxes = [order.add(flow_pack.call(item), group="boxes") for item in (-1, *range(1, 12))]
     ship = order.add(flow_ship.call(decimal.Decimal(1), boxes), wait_at_most=600)
@@ -290,7 +290,7 @@ def test_a_workflow_that_fails_between_its_parts_gets_the_rest_when_it_is_mended
 
 
 def test_what_nodes_would_refuse_late_is_refused_before_anything_is_sent(monkeypatch):
-    monkeypatch.setattr("apus.workflows._GROUPED_STEPS", 2000)
+    monkeypatch.setattr("apus.workflows._MAX_GROUPED_STEPS", 2000)
 
     def build(count, **options):
         flow = apus.Workflow()
@@ -311,7 +311,7 @@ def test_what_nodes_would_refuse_late_is_refused_before_anything_is_sent(monkeyp
 
 
 def test_a_codec_hides_what_gathers_is_signalled_nested_and_mended(cluster, monkeypatch):
-    monkeypatch.setattr(apus, "_codec", apus._codec)
+    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.current_codec())
     # It makes other bytes each time.
     apus.use_codec(lambda text: os.urandom(4) + base64.b85encode(text), lambda data: base64.b85decode(data[4:]))
     (batch,) = {flow_index.submit([Box(item)]) for item in (4711001, 13, 4711002)}
@@ -333,12 +333,12 @@ def test_a_codec_hides_what_gathers_is_signalled_nested_and_mended(cluster, monk
     with pytest.raises(ValueError, match="use client.retry"):
         cluster.client.call("POST", f"/api/workflows/{handle.id}/retry", {"tasks": {}})
 
-    monkeypatch.setattr(apus, "_codec", apus._NoCodec())
+    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.PlainCodec())
     for task in cluster.client.call("GET", "/api/tasks?limit=12")["tasks"]:
         kept = cluster.client.task(task["id"])
         assert not any(secret in f"{[kept['payload'], kept['result']]}" for secret in ("sesame", "471100"))
     with pytest.raises(apus.Undecodable):
-        apus._codec.opened(cluster.client.task(batch.id)["payload"], "payload")
+        apus.codec.current_codec().decoded(cluster.client.task(batch.id)["payload"], "payload")
 
 
 def test_functions_wait_in_the_processes_of_a_worker(serve, node):

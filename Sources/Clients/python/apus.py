@@ -1,6 +1,7 @@
-"""Workers and clients of an Apus cluster. Needs nothing but Python 3.10 and its standard library.
+# Generated from the package `apus` by scripts/bundle.py. Do not edit.
+"""Workers and clients of an Apus cluster. Needs only Python 3.10 or later and its standard library.
 
-A worker runs functions for tasks, whichever node has them:
+A worker runs task functions, whichever node holds their tasks:
 
     # shop.py
     import apus
@@ -9,16 +10,15 @@ A worker runs functions for tasks, whichever node has them:
     def resize(photo: str, width: int = 640) -> int:
         return width // 2
 
-    if __name__ == "__main__":
-        apus.work("http://127.0.0.1:8000", "http://127.0.0.1:8001", slots=4)
+    $ APUS_URL=http://127.0.0.1:8000,http://127.0.0.1:8001 python -m apus worker shop
 
-Another program submits them, to the nodes that the environment variable APUS_URL names:
+Another program submits them to the nodes in the environment variable APUS_URL:
 
     import shop
 
     print(shop.resize.submit("a.png", width=100).result())
 
-`Client` is for tasks of any type, and for all else that nodes can do.
+`Client` submits tasks of any type, and reaches the rest of the HTTP API.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import base64
+import collections
 import collections.abc
 import concurrent.futures
 import contextlib
@@ -35,6 +36,7 @@ import datetime
 import decimal
 import difflib
 import enum
+import fnmatch
 import functools
 import importlib
 import inspect
@@ -53,6 +55,7 @@ import socket
 import ssl
 import string
 import sys
+import tempfile
 import threading
 import time
 import traceback
@@ -61,113 +64,63 @@ import typing
 import urllib.parse
 import uuid
 import weakref
-
-if "__path__" not in globals():
-    #: Of the modules in the folder `apus` beside this file, if it is there. A package has it by itself.
-    __path__ = [os.path.join(os.path.dirname(os.path.abspath(__file__)), "apus")]
-
-if __name__ == "__main__":
-    # As a program it imports itself by its name, so that there is one registry of functions.
-    sys.exit(importlib.import_module("apus")._beside("__main__", "main")())
-
-__all__ = [
-    "Call", "Client", "Context", "Failure", "Later", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
-    "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
-]
-__version__ = "1.3.0"
-
-if typing.TYPE_CHECKING:
-    # Where the folder is missing these are anything. `Unpack` is in `typing` in later versions of Python.
-    from apus.codec import use_codec as use_codec  # type: ignore[import-not-found, unused-ignore]
-    from apus.loops import resume as resume  # type: ignore[import-not-found, unused-ignore]
-    from apus.outbox import create_outbox as create_outbox  # type: ignore[import-not-found, unused-ignore]
-    from apus.policy import Queue as Queue  # type: ignore[import-not-found, unused-ignore]
-    from apus.policy import cron as cron
-    from apus.policy import every as every
-    from apus.policy import exponential as exponential
-    from apus.relay import Relay as Relay  # type: ignore[import-not-found, unused-ignore]
-    from apus.streams import AsyncClient as AsyncClient  # type: ignore[import-not-found, unused-ignore]
-    from apus.workflows import Step as Step  # type: ignore[import-not-found, unused-ignore]
-    from apus.workflows import Workflow as Workflow
-    from apus.workflows import WorkflowHandle as WorkflowHandle
-    from typing_extensions import Unpack
+import zlib
 
 
-def _beside(module: str, name: str) -> typing.Any:
-    """What lies in the folder `apus`, and is loaded when it is first used."""
-    try:
-        return getattr(importlib.import_module(f"apus.{module}"), name)
-    except ModuleNotFoundError as error:
-        if error.name != f"apus.{module}":
-            raise
-        raise ImportError(f"apus.{name} needs the folder `apus` that lies beside apus.py") from None
+# apus/aliases.py
 
-
-_MODULES = {
-    "AsyncClient": "streams", "_AsyncNodes": "streams", "resume": "loops", "Queue": "policy", "cron": "policy", "every": "policy",
-    "exponential": "policy", "use_codec": "codec", "create_outbox": "outbox", "Relay": "relay", "Workflow": "workflows",
-    "Step": "workflows", "WorkflowHandle": "workflows"}
-
-
-def __getattr__(name: str) -> typing.Any:
-    if module := _MODULES.get(name):
-        return _beside(module, name)
-    raise AttributeError(f"module 'apus' has no attribute {name!r}")
-
-
-log = logging.getLogger("apus")
 Handler = collections.abc.Callable[..., typing.Any]
 H = typing.TypeVar("H", bound=Handler)
 A = typing.TypeVar("A")
+P = typing.ParamSpec("P")
+#: Of what a submission takes, and what it is a promise of.
+S = typing.ParamSpec("S")
+R = typing.TypeVar("R")
+C = typing.TypeVar("C")
+Duration = float | datetime.timedelta
+#: A function of the arguments of a call may stand for each option.
+Computed = collections.abc.Callable[..., A]
+Async = collections.abc.Coroutine[typing.Any, typing.Any, A]
 
-# What a node takes, and how long things may last, in seconds.
+
+# apus/limits.py
 
 #: A request has room for so much, and for what stands around it.
-_RESULT_BYTES = (16 << 20) - 1024
-_CHECKPOINT_BYTES = 4 << 10
-_SIGNAL_BYTES = 200
-_AWAITED = 100
-_LONGEST_WAIT = 31_536_000
-_FILE_BYTES = 12_000_000
+MAX_RESULT_BYTES = (16 << 20) - 1024
+MAX_CHECKPOINT_BYTES = 4 << 10
+MAX_SIGNAL_NAME_BYTES = 200
+MAX_AWAITED = 100
+MAX_WAIT_SECONDS = 31_536_000
+MAX_FILE_BYTES = 12_000_000
 #: For how long a file may be on its way, beyond the time of any request.
-_FILE_PATIENCE = 60
+FILE_TRANSFER_SECONDS = 60
 #: Of the name of a worker, and of the type of a failure.
-_NAME_BYTES = 63
+MAX_NAME_BYTES = 63
 #: Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
-_MESSAGE_BYTES = 4095
-_LONGEST_REST = 86_400
-_JSON_DEPTH = 128
+MAX_ERROR_BYTES = 4095
+MAX_RETRY_AFTER_SECONDS = 86_400
+MAX_JSON_DEPTH = 128
 #: One request brings less than a node reads, so that one large result does not hold up the others.
-_OUTCOMES_AT_ONCE = 100
-_BYTES_AT_ONCE = 4 << 20
+MAX_BATCH_OUTCOMES = 100
+MAX_BATCH_BYTES = 4 << 20
 #: For how long a key is kept that this library has made. It serves to repeat a request, and nodes have room for a million.
-_KEY_WINDOW = 600
-_LONGEST_KEY_WINDOW = 31_536_000
-_ENDS = ("completed", "failed", "cancelled", "expired")
-#: How often a worker looks at its handlers. What is to take long is counted in these: a process that stood still is no reason to complain.
-_LOOK = 0.25
-#: How long a handler may hold up the loop that all `async` ones share.
-_LOOP_PATIENCE = 1
-#: How long a handler may go on after its attempt is over.
-_HANDLER_PATIENCE = 10
-#: From the end of `stop_seconds` to the end of the process: for what is still to be told, and for what is to be done at exit.
-_LAST_SECONDS = 2
+GENERATED_KEY_SECONDS = 600
+MAX_KEY_SECONDS = 31_536_000
+FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 #: Types of tasks that nodes run themselves, so that a worker may never get them. `exec` is of nodes with programs.
-_OF_NODES = frozenset({"data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
+BUILTIN_TASK_TYPES = frozenset({
+    "data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
 #: The member of a payload that has arguments which are as their defaults.
-_DEFAULTS = "apus:defaults"
+DEFAULTS_MEMBER = "apus:defaults"
 #: The member of a step's payload that says which arguments are results of other steps.
-_RESULTS = "apus:results"
+RESULTS_MEMBER = "apus:results"
 #: The only member of a value that a codec has encoded.
-_ENCODED = "apus:encoded"
+ENCODED_MEMBER = "apus:encoded"
 #: The end of the type of a problem.
-_KEY_CONFLICT = "#key-conflict"
-_LAST_TASKS = "the worker takes no more tasks, and ends within %g s; again to end at once"
-#: For how long a program that is to end at once tells a node of it.
-_LAST_WORD = 0.5
-#: The exit code of a worker whose slots all hang: start it again (EX_TEMPFAIL).
-_ALL_HANG = 75
+KEY_CONFLICT = "#key-conflict"
 
+
+# apus/errors.py
 
 class Failure(Exception):
     """Raised by a handler: says whether trying again may help, and when. Any other exception is tried again.
@@ -199,49 +152,17 @@ class Stopped(Exception):
     """Nobody waits for the attempt any more: raised by `Context.check`."""
 
 
-class Later(BaseException):
-    """Raised by a handler: "not yet". Its slot is free, no retry is used, and the function begins anew after `seconds`.
-
-    With `signal` or `task` it begins when these have come, and after `seconds` at the latest; see `Context.wait`. It is no `Exception`, so
-    `except Exception` lets it pass.
-    """
-
-    def __init__(
-        self, seconds: _Duration | None = None, *, signal: str | collections.abc.Sequence[str] = (),
-        task: _Id | collections.abc.Sequence[_Id] = (), any: bool = False,
-    ) -> None:
-        signals, tasks = _several(signal), _option(_several(task))
-        if seconds is None and not signals and not tasks:
-            raise TypeError("apus.Later needs seconds, a signal or a task, as in apus.Later(300)")
-        #: As nodes get it.
-        self._wait: dict[str, typing.Any] = {"signals": signals, "tasks": tasks, "any": any}
-        if seconds is not None:
-            # A moment that is past means: at once.
-            self._wait["seconds"] = max(0, _option(seconds))
-        _json(self._wait, "apus.Later")
-        # A node would refuse these when the function has ended, and nobody would see the line.
-        if self._wait.get("seconds", 0) > _LONGEST_WAIT or len(signals) + len(tasks) > _AWAITED:
-            raise ValueError(f"an attempt may wait for a year, and for {_AWAITED} signals and tasks")
-        for name in signals:
-            if not isinstance(name, str) or not 1 <= len(name.encode()) <= _SIGNAL_BYTES or re.search(r"[\0-\x1f\x7f]", name):
-                raise ValueError(f"the name of a signal has 1 to {_SIGNAL_BYTES} bytes without control characters, got {name!r:.80}")
-        super().__init__(seconds)
-
-
-def _several(given: typing.Any) -> list[typing.Any]:
-    return [given] if isinstance(given, (str, TaskHandle)) else list(given)
-
-
 class Refused(Exception):
     """The cluster does not take a request, and will not: `problem` says what is wrong with it."""
 
     def __init__(self, status: int, problem: dict[str, typing.Any]) -> None:
+
         detail = f"{problem.get('detail', status)}"
         told = (f"{error.get('pointer')}: {error.get('detail')}" for error in problem.get("errors") or [] if isinstance(error, dict))
         errors = "; ".join(text for text in told if text not in detail)
         if f"{problem.get('type')}".endswith("#unknown-task-type") and "Apus-Declared" not in detail:
             detail += ". These nodes take a new type once a worker has asked for it: start one first"
-        if f"{problem.get('type')}".endswith(_KEY_CONFLICT) and type(_codec) is not _NoCodec:
+        if f"{problem.get('type')}".endswith(KEY_CONFLICT) and type(current_codec()) is not PlainCodec:
             detail += ". A repeat is the same request only if the codec makes the same bytes each time"
         super().__init__(detail + (f" ({errors})" if errors else ""))
         self.status = status
@@ -252,7 +173,7 @@ class Refused(Exception):
         return Refused, (self.status, self.problem)
 
 
-class _NoJSON(Refused, TypeError, ValueError):
+class NotJSON(Refused, TypeError, ValueError):
     """A value that JSON does not have. It is refused before it is sent, and is whatever `json.dumps` raises for such values."""
 
     def __init__(self, reason: str) -> None:
@@ -275,6 +196,1349 @@ class TaskFailed(Exception):
         return TaskFailed, (self.task,)
 
 
+class RenamedFailure(Failure):
+    """Tells the exception that it was raised from, under another type."""
+
+
+# apus/forks.py
+
+class ProcessLocal:
+    """What belongs to one process: connections, threads, locks. A copy that a fork has made begins anew."""
+
+    def __init__(self) -> None:
+        self._reset()
+        fork_guard.owned.add(self)
+
+    def _reset(self) -> None:
+        """Makes all that no other process may have, at the beginning and in each child."""
+        raise NotImplementedError
+
+
+class ForkGuard:
+    """Closes in a child what its parent has open. Otherwise both would read the same answers, and a node would take a worker for
+    alive whose children are."""
+
+    def __init__(self) -> None:
+        self.process = os.getpid()
+        self.owned: weakref.WeakSet[ProcessLocal] = weakref.WeakSet()
+        self.sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        #: Held while a socket is made, so that a fork finds each of them here.
+        self.lock = threading.RLock()
+        self.mask: collections.abc.Iterable[int] = ()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(before=self.prepare, after_in_parent=self.resume, after_in_child=self.begin_child)
+
+    def prepare(self) -> None:
+        self.lock.acquire()
+        # What ends a child at once, as `terminate()` does, has to wait until the child has no handlers of a worker any more.
+        self.mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+
+    def resume(self) -> None:
+        mask = self.mask
+        self.lock.release()
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def begin_child(self) -> None:
+        try:
+            self.check()
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, self.mask)
+
+    def check(self) -> None:
+        """To be called before anything open is used: Python does not hear of each fork, as of those by C libraries."""
+        if self.process == os.getpid():
+            return
+        self.process = os.getpid()
+        self.lock = threading.RLock()
+        for opened in list(self.sockets):
+            # Unlike `close` it does not wait for those who read; and the connection itself goes on in the parent.
+            descriptor = opened.detach()
+            if descriptor >= 0:
+                os.close(descriptor)
+        self.sockets = weakref.WeakSet()
+        for owned in list(self.owned):
+            owned._reset()
+
+
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+fork_guard = ForkGuard()
+
+
+# apus/logs.py
+
+log = logging.getLogger("apus")
+
+
+def log_to_stderr(level: str) -> None:
+    """Each line has the id of its task. Modules may set it up otherwise: each record has `apus_task`."""
+
+    make = logging.getLogRecordFactory()
+
+    def make_with_task(*arguments: typing.Any, **named: typing.Any) -> logging.LogRecord:
+        record = make(*arguments, **named)
+        record.apus_task = current.id or "-"
+        return record
+
+    logging.setLogRecordFactory(make_with_task)
+    logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s [%(apus_task)s]: %(message)s")
+
+
+# apus/encoding.py
+
+def to_json(value: typing.Any, place: str = "") -> bytes:
+    """Raises `_NoJSON`, which names the part that JSON does not have."""
+    try:
+        text = json.dumps(value, allow_nan=False, separators=(",", ":"))
+        if "\\ud" in text and not is_valid_unicode(json.dumps(value, ensure_ascii=False)):
+            raise ValueError("half of a surrogate pair")
+    except (TypeError, ValueError, RecursionError) as error:
+        raise NotJSON(describe_non_json(value, place, ()) or f"{place or 'the body'} is no JSON: {error}") from None
+    return text.encode()
+
+
+def is_valid_unicode(text: str) -> bool:
+    """False: it has half of a surrogate pair, as Python makes of a file name that is not UTF-8."""
+    try:
+        text.encode("utf-16", "surrogatepass").decode("utf-16")
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def describe_non_json(value: typing.Any, place: str, around: tuple[int, ...]) -> str | None:
+    """A sentence about the first part of a value that JSON does not have. `around`: what it is in."""
+    name = place or "the body"
+    if value is None or isinstance(value, int):
+        return None
+    if isinstance(value, float):
+        return None if math.isfinite(value) else f"{name} is {json.dumps(float(value))}, which JSON does not have"
+    if isinstance(value, str):
+        return None if is_valid_unicode(value) else f"{name} has half of a surrogate pair, which JSON does not have: {value!a:.80}"
+    if not isinstance(value, (dict, list, tuple)):
+        return f"{name} is of type {type(value).__name__}, which JSON does not have"
+    if id(value) in around:
+        return f"{name} contains itself"
+    if len(around) == MAX_JSON_DEPTH:
+        return f"{name} is nested deeper than {MAX_JSON_DEPTH}"
+    around += (id(value),)
+    if not isinstance(value, dict):
+        return next(filter(None, (describe_non_json(element, f"{place}[{index}]", around) for index, element in enumerate(value))), None)
+    for key, element in value.items():
+        if not isinstance(key, (str, int, float, type(None))):
+            return f"{name} has a key of type {type(key).__name__}, which JSON does not have: {key!r:.80}"
+        inner = f"{place}.{key}".lstrip(".") if re.fullmatch(r"[\w-]+", f"{key}") else f"{place}[{key!a:.80}]"
+        found = describe_non_json(key, f"the key {inner}", around) or describe_non_json(element, inner, around)
+        if found:
+            return found
+    return None
+
+
+def safe_text(value: typing.Any) -> str:
+    """Something as a text that can be sent, whatever it is: halves of surrogate pairs are escaped."""
+    try:
+        return str(value).encode("utf-8", "backslashreplace").decode()
+    except Exception as error:  # noqa: BLE001  An exception of a user may have a faulty `__str__`.
+        return f"{type(value).__name__}, whose text raises {type(error).__name__}"
+
+
+def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
+    """A text of more than `limit` bytes loses its middle. Twice as much is kept of its end, where a trace says most."""
+    data = text.encode()
+    if len(data) <= limit:
+        return text
+    third = (limit - len(gap)) // 3
+    return data[:third].decode(errors="ignore") + gap + data[-2 * third:].decode(errors="ignore")
+
+
+def one_line(value: typing.Any, limit: int) -> str:
+    """One line of at most `limit` bytes."""
+    data = " ".join(safe_text(value)[:4 * limit].split()).encode()
+    return data.decode() if len(data) <= limit else data[:limit - 4].decode(errors="ignore") + " ..."
+
+
+# apus/serialization.py
+
+class Mismatch(TypeError):
+    """A value that is not as its annotation says. The text names its place: `resize(width): must be int, got 'wide'`."""
+
+    def __init__(self, place: str, reason: str) -> None:
+        super().__init__(reason if reason.startswith(place) else f"{place}: {reason}")
+        self.place = place
+
+    @staticmethod
+    def wanted(name: str, value: typing.Any, place: str) -> Mismatch:
+        return Mismatch(place, f"must be {name}, got {value!a:.80}")
+
+
+#: Both get a value and its place.
+Converter = collections.abc.Callable[[typing.Any, str], typing.Any]
+JSON_KINDS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "text", list: "array", dict: "object"}
+ANY_JSON_KIND = frozenset(JSON_KINDS.values())
+
+
+def _identity(value: typing.Any, _: str) -> typing.Any:
+    return value
+
+
+@dataclasses.dataclass(eq=False)
+class Serializer:
+    """How values of a type travel: `out` makes JSON of one, and `back` makes it anew. Both raise `_Misfit`."""
+
+    #: As messages say it.
+    name: str
+    #: What may stand for it in JSON.
+    forms: frozenset[str]
+    accepts: collections.abc.Callable[[typing.Any], bool] = lambda _: True
+    write: Converter = _identity
+    read: Converter = _identity
+    #: Of an object with certain members.
+    members: frozenset[str] | None = None
+
+    def dump(self, value: typing.Any, place: str) -> typing.Any:
+        if not self.accepts(value):
+            raise Mismatch.wanted(self.name, value, place)
+        return self.write(value, place)
+
+    def load(self, value: typing.Any, place: str) -> typing.Any:
+        if JSON_KINDS.get(type(value)) not in self.forms:
+            raise Mismatch.wanted(self.name, value, place)
+        return self.read(value, place)
+
+    def is_like(self, other: Serializer) -> bool:
+        """Whether the same JSON may stand for different values of both. Where both ways are one, the JSON is the value."""
+        if self.write is self.read and other.write is other.read:
+            return False
+        return bool(self.forms & other.forms) and (self.members is None or other.members is None or self.members == other.members)
+
+
+PASSTHROUGH = Serializer("anything", ANY_JSON_KIND)
+
+
+def _scalar(
+    kind: type, write: collections.abc.Callable[[typing.Any], typing.Any], read: collections.abc.Callable[[typing.Any], typing.Any],
+    forms: collections.abc.Iterable[str] = ("text",), name: str = "",
+) -> Serializer:
+    """Of what a text or a number stands for."""
+    # For Python a moment is a date, too. It would lose its time.
+    others = datetime.datetime if kind is datetime.date else ()
+    name = name or kind.__name__
+
+    def back(value: typing.Any, place: str) -> typing.Any:
+        try:
+            return read(value)
+        except (ArithmeticError, ValueError):
+            raise Mismatch.wanted(name, value, place) from None
+
+    return Serializer(
+        name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, others), lambda value, _: write(value), back)
+
+
+def _parse_datetime(text: str) -> datetime.datetime:
+    """By RFC 3339, of which Python 3.10 reads a part."""
+    text = re.sub(r"\.(\d+)", lambda digits: f".{digits[1][:6]:0<6}", text)
+    return datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
+
+
+def to_seconds(duration: datetime.timedelta) -> float:
+    seconds = duration.total_seconds()
+    return int(seconds) if seconds.is_integer() else seconds
+
+
+def _float(value: float, _: str) -> float:
+    return float(value)
+
+
+_SCALARS: dict[typing.Any, Serializer] = {
+    type(None): Serializer("None", frozenset({"null"}), lambda value: value is None),
+    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool)),
+    int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool)),
+    float: Serializer(
+        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool), _float, _float),
+    str: Serializer("str", frozenset({"text"}), lambda value: isinstance(value, str)),
+    datetime.datetime: _scalar(datetime.datetime, datetime.datetime.isoformat, _parse_datetime),
+    datetime.date: _scalar(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
+    datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat),
+    datetime.timedelta: _scalar(datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float")),
+    decimal.Decimal: _scalar(decimal.Decimal, str, decimal.Decimal),
+    uuid.UUID: _scalar(uuid.UUID, str, uuid.UUID),
+    bytes: _scalar(bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, validate=True)),
+}
+#: What an annotation accepts, and what is made for it.
+_ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
+    list: (list, list), tuple: (tuple, tuple), set: (set, set), frozenset: (frozenset, frozenset),
+    collections.abc.Sequence: ((list, tuple), list), collections.abc.Set: ((set, frozenset), frozenset),
+}
+
+
+class SerializerFactory:
+    """Makes the shapes of types. `of` raises `TypeError` for one that cannot travel, with its place.
+
+    `is_loose`: only dataclasses and what is made of them are looked at. Anything else is passed on as it is.
+    """
+
+    def __init__(self, *, is_loose: bool = False) -> None:
+        self.is_loose = is_loose
+        #: Those that may contain themselves.
+        self.records: dict[typing.Any, Serializer] = {}
+
+    def of(self, kind: typing.Any, place: str) -> Serializer:
+
+        origin, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
+        if origin in (typing.Union, types.UnionType):
+            return self.union(arguments, place)
+        if dataclasses.is_dataclass(origin) and (self.is_loose or origin is not Context):
+            nothing = dataclasses.MISSING
+            return self.record(origin, {
+                field.name: field.default is nothing and field.default_factory is nothing for field in dataclasses.fields(origin) if field.init
+            }, place)
+        if self.is_loose:
+            return self.loose(kind, origin, arguments, place)
+        if origin in (typing.Any, object) or isinstance(origin, typing.TypeVar):
+            return PASSTHROUGH
+        if origin in _SCALARS:
+            return _SCALARS[origin]
+        if origin in _ARRAYS:
+            return self.array(origin, arguments, place)
+        if origin in (dict, collections.abc.Mapping):
+            return self.mapping(arguments, place)
+        if origin is typing.Literal and all(type(value) in (str, int, bool, type(None)) for value in arguments):
+            return self.choice(" or ".join(f"{value!r}" for value in arguments), arguments)
+        # Aliases, `NewType`, and what only says more of a type.
+        inner = getattr(origin, "__value__", None) or getattr(origin, "__supertype__", None)
+        if inner or getattr(origin, "__name__", "") in ("Annotated", "Required", "NotRequired", "ReadOnly"):
+            return self.of(inner or arguments[0], place)
+        if isinstance(origin, type) and (shape := self.special(origin, place)):
+            return shape
+        cure = "use `apus.current` in its place" if kind is Context else "a dataclass of what JSON has can"
+        raise TypeError(f"{place}: values of type {getattr(kind, '__name__', kind)} cannot travel: {cure}")
+
+    def special(self, kind: typing.Any, place: str) -> Serializer | None:
+        if issubclass(kind, pathlib.PurePath):
+            return _scalar(kind, os.fspath, kind)
+        if issubclass(kind, enum.Enum) and all(type(member.value) in (str, int, float, bool, type(None)) for member in kind):
+            values = [member.value for member in kind]
+            name = f"{kind.__name__} ({' or '.join(map(repr, values)):.200})"
+            return _scalar(kind, operator.attrgetter("value"), kind, [JSON_KINDS[type(value)] for value in values], name)
+        if typing.is_typeddict(kind):
+            return self.record(kind, {name: name in kind.__required_keys__ for name in kind.__annotations__}, place)
+        if issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
+            return self.record(kind, {name: name not in kind._field_defaults for name in kind._fields}, place)
+        if hasattr(kind, "model_validate_json"):
+            # Of pydantic.
+            return Serializer(
+                kind.__name__, frozenset({"object"}), lambda value: type(value) is kind,
+                lambda value, _: value.model_dump(mode="json", by_alias=True, round_trip=True),
+                lambda value, place: _construct(kind.model_validate_json, place, to_json(value)), frozenset(kind.model_fields))
+        return None
+
+    def loose(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
+        if kind in (int, str, bool, float):
+            return _SCALARS[kind]
+        if origin is list and arguments:
+            shape = self.array(list, arguments, place)
+        elif origin is dict and len(arguments) == 2:
+            shape = self.mapping((typing.Any, arguments[1]), place)
+        else:
+            return PASSTHROUGH
+        return Serializer("", ANY_JSON_KIND, read=lambda value, place: shape.load(value, place) if isinstance(value, origin) else value)
+
+    def union(self, kinds: tuple[typing.Any, ...], place: str) -> Serializer:
+        if self.is_loose and (len(kinds) > 2 or type(None) not in kinds):
+            return PASSTHROUGH
+        # What takes less comes first: 3 is a `float`, too, and an object may lack members that have defaults.
+        shapes = [_SCALARS[kind] if kind is type(None) else self.of(kind, place) for kind in kinds]
+        shapes.sort(key=lambda shape: (shape.name == "float", len(shape.members or ()), shape.name != "None"))
+        for index, shape in enumerate(shapes):
+            for other in [] if self.is_loose else shapes[:index]:
+                if shape.is_like(other):
+                    raise TypeError(f"{place}: JSON cannot tell {other.name} from {shape.name}: name one of them")
+
+        def carry(way: str) -> Converter:
+            def carry(value: typing.Any, place: str) -> typing.Any:
+                inner: TypeError | None = None
+                for shape in shapes:
+                    try:
+                        return getattr(shape, way)(value, place)
+                    except Mismatch as misfit:
+                        # What is wrong within a value says more than that the value is.
+                        inner = inner if misfit.place == place else misfit
+                raise inner or Mismatch.wanted(name, value, place)
+
+            return carry
+
+        name, forms = " or ".join(shape.name for shape in shapes), frozenset().union(*(shape.forms for shape in shapes))
+        return Serializer(name, ANY_JSON_KIND if self.is_loose else forms, write=carry("dump"), read=carry("load"))
+
+    @staticmethod
+    def choice(name: str, values: tuple[typing.Any, ...]) -> Serializer:
+        def carry(value: typing.Any, place: str) -> typing.Any:
+            # Of equal values, such as `True` and 1, the type counts.
+            if not any(type(value) is type(one) and value == one for one in values):
+                raise Mismatch.wanted(name, value, place)
+            return value
+
+        return Serializer(name, frozenset(JSON_KINDS[type(value)] for value in values), write=carry, read=carry)
+
+    def array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
+        accepted, made = _ARRAYS[origin]
+        is_fixed = origin is tuple and bool(arguments) and arguments[-1] is not Ellipsis
+        shapes = [self.of(kind, f"{place}[{index if is_fixed else '...'}]")
+                  for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
+
+        def each(way: str, values: typing.Any, place: str) -> list[typing.Any]:
+            if is_fixed and len(values) != len(shapes):
+                raise Mismatch(place, f"must have {len(shapes)} elements, got {len(values)}")
+            return [getattr(shapes[index if is_fixed else 0], way)(value, f"{place}[{index}]") for index, value in enumerate(values)]
+
+        def write(value: typing.Any, place: str) -> list[typing.Any]:
+            values = each("dump", value, place)
+            # Each process has an order of its own for sets, and the same request has to read the same.
+            return sorted(values, key=json.dumps) if isinstance(value, (set, frozenset)) else values
+
+        return Serializer(
+            origin.__name__, frozenset({"array"}), lambda value: isinstance(value, accepted), write,
+            lambda value, place: made(each("load", value, place)))
+
+    def mapping(self, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
+        key, element = (self.of(kind, f"{place}[...]") for kind in arguments or (typing.Any, typing.Any))
+        is_text = key is PASSTHROUGH or key.forms == {"text"}
+        if not is_text and key.forms & {"text", "array", "object"}:
+            raise TypeError(f"{place}: keys of JSON are texts, and {key.name} is more than that")
+
+        def write(value: typing.Any, place: str) -> dict[typing.Any, typing.Any]:
+            keys = [key.dump(name, f"{place}: the key {name!a:.80}") for name in value]
+            return {name if is_text else json.dumps(name): element.dump(inner, f"{place}.{name}") for name, inner in zip(keys, value.values())}
+
+        def read(value: dict[str, typing.Any], place: str) -> dict[typing.Any, typing.Any]:
+            return {key.load(name if is_text else json.loads(name), f"{place}: the key {name!a:.80}"): element.load(inner, f"{place}.{name}")
+                    for name, inner in value.items()}
+
+        return Serializer("dict", frozenset({"object"}), lambda value: isinstance(value, collections.abc.Mapping), write, read)
+
+    def record(self, kind: typing.Any, members: dict[str, bool], place: str) -> Serializer:
+        """`members`: which of them are required."""
+        if kind in self.records:
+            return self.records[kind]
+        is_dict = typing.is_typeddict(kind)
+        shapes: dict[str, Serializer] = {}
+
+        def each(way: str, value: dict[str, typing.Any], place: str) -> dict[str, typing.Any]:
+            said = [f"{place}.{name} is missing" for name, is_required in members.items() if is_required and name not in value]
+            said += [f"{place} has no field {name!r}" for name in sorted(set(value) - set(members))]
+            if said:
+                raise Mismatch(place, "; ".join(said))
+            return {name: getattr(shapes[name], way)(inner, f"{place}.{name}") for name, inner in value.items()}
+
+        shape = self.records[kind] = Serializer(
+            kind.__name__, frozenset({"object"}), lambda value: type(value) is (dict if is_dict else kind),
+            lambda value, place: each("dump", value if is_dict else {name: getattr(value, name) for name in members}, place),
+            lambda value, place: (kind if self.is_loose else functools.partial(_construct, kind, place))(**each("load", value, place)),
+            frozenset(members))
+        hints = typing.get_type_hints(kind, include_extras=is_dict)
+        if is_dict:
+            # Python does not see it where annotations are texts.
+            said = {name: getattr(typing.get_origin(hints[name]), "__name__", "") for name in members}
+            members |= {name: word == "Required" for name, word in said.items() if word in ("Required", "NotRequired")}
+        shapes |= {name: self.of(hints[name], f"{place}.{name}") for name in members}
+        return shape
+
+
+def _construct(make: collections.abc.Callable[..., A], place: str, *arguments: typing.Any, **members: typing.Any) -> A:
+    """What a class of the user makes, which may have reasons of its own to refuse."""
+    try:
+        return make(*arguments, **members)
+    except ValueError as error:
+        raise Mismatch(place, f"{error}") from None
+
+
+# apus/options.py
+
+TaskId: typing.TypeAlias = "str | TaskHandle[typing.Any]"
+
+
+class TaskReference:
+    """A base class of task handles, which stand for their id in options such as `depends_on`."""
+
+    id: str
+
+
+class Unique(typing.TypedDict, total=False):
+    """A task with the same key that has not begun takes a submission in."""
+
+    key: str | Computed[str]
+    on_repeat: typing.Literal["keep", "replace", "append"]
+    #: Of `keep`.
+    until: typing.Literal["start", "end"] | Duration
+    #: Of `replace`.
+    at_most: Duration
+    #: Both of `append`.
+    size: int
+    align: Duration
+
+
+class Options(typing.TypedDict, total=False):
+    """What a submission may say, as in `POST /api/tasks`."""
+
+    queue: str | Computed[str]
+    priority: int | str | Computed[int] | Computed[str]
+    fairness_key: str | Computed[str]
+    delay: Duration | Computed[Duration]
+    run_at: datetime.datetime | Computed[datetime.datetime]
+    expires_in: Duration | Computed[Duration]
+    expires_at: datetime.datetime | Computed[datetime.datetime]
+    timeout: Duration | Computed[Duration]
+    max_retries: int | Computed[int]
+    retry: dict[str, typing.Any]
+    delivery: typing.Literal["at_least_once", "at_most_once"]
+    result_ttl: Duration | Computed[Duration]
+    submitted_by: str | Computed[str]
+    metadata: dict[str, str] | Computed[dict[str, str]]
+    idempotency_key: str | Computed[str]
+    idempotency_window: Duration | Computed[Duration]
+    ordering_key: str | Computed[str]
+    unique: str | Unique | Computed[str] | Computed[Unique]
+    depends_on: collections.abc.Sequence[TaskId | dict[str, str]]
+    on_dependency_failure: str
+    callback_url: str | Computed[str]
+
+
+class Policy(Options, total=False):
+    """What a decorator may say: the options of all submissions, and more."""
+
+    #: The type of its tasks, if that is not to be the function's name: "mails.send".
+    task_type: str
+    #: What `python -m apus worker` runs the function in. One that is `async` runs on the loop.
+    runs: typing.Literal["process", "thread"]
+    #: `cron` or `every`.
+    schedule: dict[str, typing.Any]
+    #: For how many seconds a chunk waits for more tasks, once it has one.
+    within: Duration
+    #: Earlier names of the function, whose tasks it runs, too.
+    former: tuple[str, ...]
+    #: Exceptions that no retry can help.
+    final: tuple[type[BaseException], ...]
+    #: Both of a queue of its own.
+    concurrency: int
+    rate_limit: float
+
+
+def option_to_json(value: typing.Any) -> typing.Any:
+    """An option as the HTTP API has it."""
+    if isinstance(value, datetime.timedelta):
+        return to_seconds(value)
+    if isinstance(value, datetime.datetime):
+        # One without a time zone is by the clock of this machine.
+        return value.astimezone().isoformat()
+    if isinstance(value, TaskReference):
+        return value.id
+    if isinstance(value, dict):
+        return options_to_json(value)
+    return [option_to_json(element) for element in value] if isinstance(value, (list, tuple)) else value
+
+
+def options_to_json(options: collections.abc.Mapping[str, typing.Any]) -> dict[str, typing.Any]:
+    return {name: option_to_json(value) for name, value in options.items()}
+
+
+def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], place: str) -> dict[str, typing.Any]:
+    for name in options:
+        if name not in names:
+            near = difflib.get_close_matches(name, names, 1)
+            raise TypeError(f"{place}: there is no option {name!r}" + (f", did you mean {near[0]!r}?" if near else ""))
+    return options
+
+
+def as_list(given: typing.Any) -> list[typing.Any]:
+    return [given] if isinstance(given, (str, TaskReference)) else list(given)
+
+
+# apus/transport/http.py
+
+class Address(typing.NamedTuple):
+    """Of a node, or of a proxy before it."""
+
+    host: str
+    port: int
+    #: Below which the proxy has the node.
+    path: str
+    is_secure: bool
+    #: `Host`, and who asks: the login of a proxy, which then has to add a token itself, or else the token.
+    headers: dict[str, str]
+
+    @classmethod
+    def of(cls, url: str, token: str = "") -> Address:
+        parts = urllib.parse.urlsplit(url if "//" in url else f"http://{url}")
+        if parts.scheme not in ("http", "https") or not parts.hostname:
+            raise ValueError(f"{url!r} is no address of a node: expected one such as http://127.0.0.1:8000")
+        is_secure = parts.scheme == "https"
+        login = f"{urllib.parse.unquote(parts.username or '')}:{urllib.parse.unquote(parts.password or '')}"
+        headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if parts.username else {}
+        if token:
+            headers.setdefault("Authorization", f"Bearer {token}")
+        host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname.encode("idna").decode()
+        usual = 443 if is_secure else 80
+        headers["Host"] = host if parts.port in (None, usual) else f"{host}:{parts.port}"
+        return cls(parts.hostname, parts.port or usual, parts.path.rstrip("/"), is_secure, headers)
+
+    @property
+    def name(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+@functools.cache
+def tls_context() -> ssl.SSLContext:
+    """Believes whom the system does, or `SSL_CERT_FILE`."""
+    return ssl.create_default_context()
+
+
+class Response(typing.NamedTuple):
+    status: int
+    retry_after: str | None
+    body: bytes
+    #: Its connection takes no further request.
+    is_last: bool
+
+
+class ResponseParser:
+    """Reads one answer in HTTP/1.1 from what a connection brings, for threads and for event loops.
+
+    With `http.client` a request takes twice the processor time, and leaves in two packets.
+    """
+
+    STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
+    #: Of a head, or of the line before a chunk.
+    HEAD_BYTES = 1 << 16
+
+    def __init__(self, method: str) -> None:
+        self.method = method
+        self.received = bytearray()
+        self.has_ended = False
+        self.steps = self.answer()
+
+    def take(self, data: bytes) -> Response | None:
+        """No data: the connection has ended. None: there is more to come. Raises `ConnectionError` if there will be no answer."""
+        self.received += data
+        self.has_ended = not data
+        try:
+            next(self.steps)
+        except StopIteration as end:
+            return typing.cast(Response, end.value)
+        if not data:
+            raise ConnectionResetError("it has closed the connection")
+        return None
+
+    def answer(self) -> collections.abc.Generator[None, None, Response]:
+        status = 100
+        while status < 200:
+            first, *lines = (yield from self.until(b"\r\n\r\n")).split(b"\r\n")
+            if not (found := self.STATUS.match(first)):
+                raise ConnectionError(f"its answer is no HTTP: {first[:80]!r}")
+            status, is_old = int(found[2]), found[1] == b"0"
+        told = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
+        connection = told.get(b"connection", b"").lower()
+        is_last = b"close" in connection or is_old and b"keep-alive" not in connection
+        if self.method == "HEAD" or status in (204, 304):
+            body = b""
+        elif b"chunked" in told.get(b"transfer-encoding", b"").lower():
+            body = yield from self.chunks()
+        elif b"content-length" in told:
+            body = yield from self.exactly(self.length(told[b"content-length"], 10))
+        else:
+            while not self.has_ended:
+                yield
+            body, is_last = bytes(self.received), True
+        return Response(status, told.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.received))
+
+    def chunks(self) -> collections.abc.Generator[None, None, bytes]:
+        chunks = []
+        while size := self.length((yield from self.until(b"\r\n")).partition(b";")[0].strip(), 16):
+            chunks.append((yield from self.exactly(size + 2))[:-2])
+        while (yield from self.until(b"\r\n")):
+            pass
+        return b"".join(chunks)
+
+    def until(self, end: bytes) -> collections.abc.Generator[None, None, bytes]:
+        while (place := self.received.find(end, 0, self.HEAD_BYTES)) < 0:
+            if len(self.received) >= self.HEAD_BYTES:
+                raise ConnectionError(f"its answer is no HTTP: {bytes(self.received[:80])!r}")
+            yield
+        text = bytes(self.received[:place])
+        del self.received[:place + len(end)]
+        return text
+
+    def exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
+        while len(self.received) < count:
+            yield
+        text = bytes(memoryview(self.received)[:count])
+        del self.received[:count]
+        return text
+
+    @staticmethod
+    def length(text: bytes, base: int) -> int:
+        with contextlib.suppress(ValueError):
+            if text.isalnum():
+                return int(text, base)
+        raise ConnectionError(f"its answer has no length: {text[:80]!r}")
+
+
+class RawBody(bytes):
+    """A body that is sent as it is."""
+
+
+#: What a request wants whose answer is no JSON.
+RAW_RESPONSE: dict[str, type] = {}
+
+
+def encode_body(body: typing.Any) -> bytes | None:
+    return body if body is None or isinstance(body, RawBody) else to_json(body)
+
+
+def quote_header(text: str) -> str:
+    """A text in a header, by RFC 9651."""
+    if text.isascii() and text.isprintable():
+        return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in safe_text(text).encode()) + '"'
+
+
+def path_segment(name: typing.Any) -> str:
+    """An id or a name as one part of a path. It may come from a stranger, as from the URL of a page."""
+    text = f"{option_to_json(name)}"
+    # A proxy may undo the escapes, and then follows the dots to another route.
+    if not text or {".", ".."} & set(text.split("/")):
+        raise Refused(404, {"status": 404, "detail": f"{text!r} can be no name and no id"})
+    return urllib.parse.quote(text, safe="")
+
+
+def request_head(address: Address, method: str, path: str, headers: dict[str, str]) -> bytes:
+    """A request up to the length of its body."""
+    target = urllib.parse.quote(address.path + path, safe=string.punctuation)
+    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
+    for line in lines:
+        if "\r" in line or "\n" in line:
+            raise ValueError(f"a line of a request must not have a line break: {line!r}")
+    return "\r\n".join(lines).encode()
+
+
+def build_request(address: Address, method: str, path: str, body: bytes | None, headers: dict[str, str] | None) -> bytes:
+    head = request_head(address, method, path, ({"Content-Type": "application/json"} if body else {}) | (headers or {}))
+    return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body or b""), body or b"")
+
+
+# apus/transport/nodes.py
+
+class NodeList(ProcessLocal):
+    """Of nodes, of which one is asked at a time: the next one when it fails."""
+
+    def __init__(self, urls: collections.abc.Sequence[str], token: str | None = None) -> None:
+        urls = urls or [url for url in re.split(r"[,\s]+", os.environ.get("APUS_URL", "")) if url]
+        if not urls:
+            raise ValueError("name at least one node, such as http://127.0.0.1:8000, here or in the environment variable APUS_URL")
+        # Files of secrets mostly end with a line end.
+        token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
+        if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
+            raise ValueError("the token (APUS_TOKEN) is none: expected one word that begins with apus_, as `apus token add` prints it")
+        self.addresses = [Address.of(url, token) for url in urls]
+        #: Whether the log has said that none answers. Several desks may ask them.
+        self.are_missed = False
+        super().__init__()
+
+    def _reset(self) -> None:
+        self.current = random.randrange(len(self.addresses))
+
+    def fail(self, failed: int) -> None:
+        """The node did not answer: the next one is asked, by everybody."""
+        if self.current == failed:
+            self.current = (failed + 1) % len(self.addresses)
+
+    def read(self, node: int, status: int, retry_after: str | None, text: bytes, required: dict[str, type] | None) -> typing.Any:
+        """What an answer says. `wants`: the members that it has to have.
+
+        Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help. What no node says is the
+        latter, such as the page of a proxy whose node restarts.
+        """
+        if required is RAW_RESPONSE and status == 200:
+            return text
+        try:
+            answer = json.loads(text or b"null")
+            is_json = True
+        except (ValueError, RecursionError):
+            answer, is_json = None, False
+        members = answer if isinstance(answer, dict) else {}
+        if status < 300 and is_json and all(isinstance(members.get(member), kind) for member, kind in (required or {}).items()):
+            return answer
+        said = f"{self.addresses[node].name}: status {status}, " + (f"{text[:200].decode(errors='replace')!r}" if text else "and nothing else")
+        if 400 <= status < 500 and not (status in (408, 409, 421, 429) and retry_after) and (members or status == 413):
+            raise Refused(status, members or {"status": status, "detail": said})
+        self.fail(node)
+        raise Unavailable(members.get("detail", said) if status >= 300 else said)
+
+
+def backoff_delays(deadline: float) -> collections.abc.Iterator[float]:
+    """How long to rest before each next try, until the deadline."""
+    pause = 0.05
+    while time.monotonic() + pause <= deadline:
+        yield pause * random.uniform(0.5, 1)
+        pause = min(1, pause * 2)
+
+
+# apus/transport/blocking.py
+
+class Connection:
+    """To one node, for one thread."""
+
+    def __init__(self, address: Address) -> None:
+        self.address = address
+        self.sock: socket.socket | None = None
+        self.timeout: float | None = None
+        self.is_cut = False
+
+    def connect(self) -> socket.socket:
+        failure = OSError("it has no address")
+        for family, kind, protocol, _, address in socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM):
+            with fork_guard.lock:
+                self.sock = socket.socket(family, kind, protocol)
+                fork_guard.sockets.add(self.sock)
+            try:
+                self.sock.settimeout(self.timeout)
+                if self.is_cut:
+                    raise ConnectionAbortedError("it is not wanted any more")
+                self.sock.connect(address)
+                self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if self.address.is_secure:
+                    with fork_guard.lock:
+                        secure = self.sock = tls_context().wrap_socket(self.sock, server_hostname=self.address.host, do_handshake_on_connect=False)
+                        fork_guard.sockets.add(secure)
+                    secure.do_handshake()
+                return self.sock
+            except OSError as error:
+                self.close()
+                failure = error
+        raise failure
+
+    def request(self, method: str, request: bytes) -> Response:
+        opened = self.sock or self.connect()
+        opened.sendall(request)
+        reader = ResponseParser(method)
+        while (answer := reader.take(opened.recv(1 << 16))) is None:
+            pass
+        if answer.is_last:
+            self.close()
+        return answer
+
+    def close(self) -> None:
+        opened, self.sock = self.sock, None
+        if opened:
+            opened.close()
+
+    def cut(self) -> None:
+        """Has whoever waits for it go on at once. From any thread, and from signal handlers."""
+        self.is_cut = True
+        if opened := self.sock:
+            with contextlib.suppress(OSError):
+                # One with TLS would forget its keys while another thread still reads.
+                socket.socket.shutdown(opened, socket.SHUT_RDWR)
+
+
+class Transport(NodeList):
+    """Connections to whichever node answers, one for each thread."""
+
+    def _reset(self) -> None:
+        super()._reset()
+        self.local = threading.local()
+
+    def connection(self, timeout: float) -> Connection:
+        fork_guard.check()
+        address = self.addresses[self.current]
+        held: Connection | None = getattr(self.local, "held", None)
+        if held is None or held.address != address:
+            self.drop()
+            held = self.local.held = Connection(address)
+        if held.sock and held.timeout != timeout:
+            held.sock.settimeout(timeout)
+        held.timeout = timeout
+        return held
+
+    def drop(self) -> None:
+        held: Connection | None = getattr(self.local, "held", None)
+        if held:
+            held.close()
+        self.local.held = None
+
+    def fail(self, failed: int) -> None:
+        self.drop()
+        super().fail(failed)
+
+    def request_once(
+        self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+        headers: dict[str, str] | None = None,
+    ) -> typing.Any:
+        """Asks one node. `read` has what it raises."""
+        node = self.current
+        address = self.addresses[node]
+        try:
+            answer = self.connection(timeout).request(method, build_request(address, method, path, body, headers))
+        except OSError as error:
+            self.fail(node)
+            raise Unavailable(f"{address.name}: {error or type(error).__name__}") from error
+        except BaseException:
+            # Nobody may get the answer that is still to come.
+            self.drop()
+            raise
+        return self.read(node, answer.status, answer.retry_after, answer.body, required)
+
+    def request(
+        self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, required: dict[str, type] | None = None,
+        headers: dict[str, str] | None = None,
+    ) -> typing.Any:
+        """Asks one node after the other until one answers, or `timeout` is over."""
+        data = encode_body(body)
+        deadline = time.monotonic() + timeout
+        pauses = backoff_delays(deadline)
+        while True:
+            try:
+                return self.request_once(method, path, data, max(1, min(10, deadline - time.monotonic())) + wait, required=required, headers=headers)
+            except Unavailable:
+                if (pause := next(pauses, None)) is None:
+                    raise
+            self.sleep(pause)
+
+    @staticmethod
+    def sleep(seconds: float) -> None:
+        time.sleep(seconds)
+
+
+# apus/backups.py
+
+#: What is sent in one request, unless a single line is longer.
+_RESTORE_REQUEST_BYTES = 1 << 20
+
+
+class _BackupTransport(Transport):
+    """The nodes of a client, for bodies that are lines of JSON."""
+
+    def __init__(self, nodes: typing.Any, timeout: float) -> None:
+        if not isinstance(nodes, NodeList):
+            raise NotImplementedError("a cluster in memory has no backups")
+        self.addresses = nodes.addresses
+        self.timeout = timeout
+        ProcessLocal.__init__(self)
+
+    def read(self, node: int, status: int, retry_after: str | None, text: bytes, required: dict[str, type] | None) -> typing.Any:
+        if required is not None or status != 200:
+            return super().read(node, status, retry_after, text, required)
+        if _last_line(text).get("kind") not in ("more", "end"):
+            self.fail(node)
+            raise Unavailable(f"{self.addresses[node].name}: the answer is no page of a backup")
+        return text
+
+    def repeat(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
+        """Asks one node after the other. A page may be asked for again, and lines may be sent again."""
+        pauses = backoff_delays(time.monotonic() + self.timeout)
+        while True:
+            try:
+                return self.request_once(method, path, body, max(30, self.timeout), required=required)
+            except Unavailable:
+                if (pause := next(pauses, None)) is None:
+                    raise
+            self.sleep(pause)
+
+
+def _last_line(lines: bytes) -> dict[str, typing.Any]:
+    """The last line; empty if it is no object."""
+    try:
+        line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1:])
+    except ValueError:
+        return {}
+    return line if isinstance(line, dict) else {}
+
+
+def write_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only_settings: bool) -> dict[str, typing.Any]:
+    cluster = _BackupTransport(nodes, timeout)
+    try:
+        with _destination(path) as file:
+            query = "?only_settings=true" if only_settings else ""
+            while True:
+                page = cluster.repeat("GET", "/api/export" + query)
+                file.write(page)
+                if (last := _last_line(page))["kind"] == "end":
+                    return last
+                query = f"?after={last['after']}"
+    finally:
+        cluster.drop()
+
+
+@contextlib.contextmanager
+def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typing.BinaryIO]:
+    """Replaces a regular file once the backup is complete. A rename would destroy a link, a pipe or a device."""
+    if os.path.exists(path) and not os.path.isfile(path):
+        if pathlib.Path(path).is_block_device():
+            raise ValueError(f"{path} is a block device: name a file for the backup")
+        with open(path, "wb") as file:
+            yield file
+        return
+    target = os.path.realpath(path)
+    # Only its owner can read such a file.
+    number, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(target)}.", os.path.dirname(target))
+    try:
+        with open(number, "wb") as file:
+            yield file
+            file.flush()
+            os.fsync(number)
+        os.replace(temporary, target)
+    except BaseException:
+        os.unlink(temporary)
+        raise
+    _sync_directory(target)
+
+
+def _sync_directory(path: str | os.PathLike[str]) -> None:
+    """The new name of a file outlasts a loss of power only after this. Windows cannot open a folder."""
+    if os.name == "nt":
+        return
+    try:
+        folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
+    except OSError as error:
+        log.warning("%s is written, but a loss of power may still take it: %s", path, error)
+
+
+def _backup_lines(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
+    """The lines as they were written, without the byte order mark, CRLF and blank lines that an editor may have added."""
+    for line in file:
+        if content := line.removeprefix(b"\xef\xbb\xbf").rstrip():
+            yield content + b"\n"
+
+
+def _verify_backup(file: typing.BinaryIO) -> None:
+    """Half a backup looks like a whole one of a smaller cluster."""
+    checksum, last = 0, b""
+    for line in _backup_lines(file):
+        checksum, last = zlib.crc32(last, checksum), line
+    if (end := _last_line(last)).get("kind") != "end":
+        raise ValueError(f"{file.name} lacks the last line of a backup: it was cut off, or is none. Nothing was changed")
+    if end.get("crc32") != checksum:
+        raise ValueError(f"{file.name} has another checksum than its last line says: it is damaged. Nothing was changed")
+    file.seek(0)
+
+
+def _restore_requests(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
+    part = bytearray()
+    for line in _backup_lines(file):
+        if part and len(part) + len(line) > _RESTORE_REQUEST_BYTES:
+            yield bytes(part)
+            part.clear()
+        part += line
+    yield bytes(part)
+
+
+def restore_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], **flags: bool) -> dict[str, typing.Any]:
+    cluster = _BackupTransport(nodes, timeout)
+    query = "&".join(f"{name}=true" for name, is_set in flags.items() if is_set)
+    sums: dict[str, typing.Any] = {}
+    try:
+        with open(path, "rb") as file:
+            _verify_backup(file)
+            for part in _restore_requests(file):
+                for name, value in cluster.repeat("POST", "/api/import" + ("?" + query if query else ""), part, {"tasks": int}).items():
+                    sums[name] = sorted({*sums.get(name, []), *value}) if isinstance(value, list) else sums.get(name, 0) + value
+    finally:
+        cluster.drop()
+    return sums
+
+
+# apus/codec.py
+
+def is_encoded(value: typing.Any) -> bool:
+    return isinstance(value, dict) and len(value) == 1 and ENCODED_MEMBER in value
+
+
+class PlainCodec:
+    """Leaves values as they are, until `use_codec` puts another one in its place."""
+
+    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+        """A payload, result or checkpoint as nodes get it."""
+        return value
+
+    def write_tasks(self, body: A, path: str = "/api/tasks") -> A:
+        """The same of all payloads in a request."""
+        return body
+
+    def read(self, value: typing.Any) -> typing.Any:
+        """Decodes what is encoded in a value, at any depth. What cannot be decoded stays."""
+        return value
+
+    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
+        """Raises `Undecodable` if `read` has left something."""
+        # Payloads that have gathered are encoded one by one.
+        if is_encoded(value) or isinstance(value, list) and any(map(is_encoded, value)):
+            raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
+        return value
+
+    def decoded(self, value: typing.Any, place: str) -> typing.Any:
+        return self.require_decoded(self.read(value), place)
+
+    def decode_context(self, context: Context) -> None:
+        """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
+        object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
+        object.__setattr__(context, "parents", self.read(context.parents))
+        object.__setattr__(context, "awaited", self.read(context.awaited))
+
+    def redact(self, reason: object) -> str:
+        """What nodes may hear of a reason that quotes a value."""
+        return f"{reason}"
+
+
+_installed_codec = PlainCodec()
+
+
+def current_codec() -> PlainCodec:
+    return _installed_codec
+
+
+_Transform = collections.abc.Callable[[bytes], bytes]
+#: Routes whose bodies have tasks. Those of subscriptions are left out: a node fills in their payloads.
+_ROUTES_WITH_TASKS = ("/api/tasks", "/api/workflows", "/api/schedules")
+#: Members of schedules, workflows and steps that have tasks.
+_MEMBERS_WITH_TASKS = ("task", "tasks", "chain", "gather", "compensate", "on_success", "on_failure", "always")
+#: The type of tasks that clients complete, and of signals. No node reads their values.
+_WAIT_TYPE = "apus.wait"
+
+
+def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.Iterable[str] = ("*",)) -> None:
+    """Has all clients and workers of this process encode what tasks carry: `apus.use_codec(zlib.compress, zlib.decompress)`.
+
+    - `encode`: gets JSON as bytes, and returns any bytes. `decode` does the opposite.
+    - `types`: whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Types that nodes run never are.
+      "apus.wait" stands for the values of `complete` and `signal`. Values of any type are decoded.
+    """
+    if not callable(encode) or not callable(decode):
+        raise TypeError("use_codec takes two functions from bytes to bytes, such as zlib.compress and zlib.decompress")
+    codec = Codec(encode, decode, (types,) if isinstance(types, str) else tuple(types))
+    # A pair that does not fit would make tasks that nobody can run.
+    sample = b'{"apus":"sample"}'
+    if (back := decode(codec.encoded(sample))) != sample:
+        raise ValueError(f"decode must undo encode: {sample!r} came back as {back!r:.80}")
+    global _installed_codec  # noqa: PLW0603
+    _installed_codec = codec
+
+
+class _Undecoded(dict[str, str]):
+    """An encoded value that `decode` has refused. A list of tasks may have it, a handler never gets it."""
+
+    reason: str
+
+
+class Codec(PlainCodec):
+    def __init__(self, encode: _Transform, decode: _Transform, types: tuple[str, ...]) -> None:
+        self.encode = encode
+        self.decode = decode
+        self.types = types
+
+    def encoded(self, text: bytes) -> bytes:
+        data = self.encode(text)
+        if not isinstance(data, (bytes, bytearray, memoryview)):
+            raise TypeError(f"encode must return bytes, got {type(data).__name__}")
+        return bytes(data)
+
+    def covers(self, task_type: typing.Any) -> bool:
+        if not isinstance(task_type, str) or task_type in BUILTIN_TASK_TYPES or task_type.startswith("apus.") and task_type != _WAIT_TYPE:
+            return False
+        return any(task_type == pattern or fnmatch.fnmatchcase(task_type, pattern) for pattern in self.types)
+
+    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+        if task_type == "apus.workflow":
+            return self.write_tasks(value)
+        if value is None or not self.covers(task_type):
+            return value
+        return {ENCODED_MEMBER: base64.b64encode(self.encoded(to_json(value, place))).decode()}
+
+    def write_tasks(self, body: typing.Any, path: str = _ROUTES_WITH_TASKS[0]) -> typing.Any:
+        path = path.partition("?")[0]
+        if path.startswith("/api/signals/"):
+            return self.write(_WAIT_TYPE, body, "value")
+        if not path.startswith(_ROUTES_WITH_TASKS):
+            return body
+        if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
+            return body | {"result": self.write(_WAIT_TYPE, body["result"], "result")}
+        if path.endswith("/retry") and body:
+            raise ValueError("the codec needs the type of a task to encode its new payload: use client.retry")
+        if isinstance(body, (list, tuple)):
+            return [self.write_tasks(task) for task in body]
+        if not isinstance(body, dict):
+            return body
+        # Nodes know these fields under several names.
+        task_type = body.get("task_type") or body.get("type") or body.get("name") or ""
+        unique = body.get("unique")
+        key = unique.get("key") if isinstance(unique, dict) else unique
+        if isinstance(key, str) and "{{" in key and self.covers(task_type):
+            raise ValueError(f"unique: nodes cannot fill in {key!r}, since the payload is encoded: give the key itself, or a function")
+        return {
+            name: self.write(task_type, value, "payload") if name in ("payload", "data")
+            else self.write_tasks(value) if name in _MEMBERS_WITH_TASKS else value for name, value in body.items()}
+
+    def read(self, value: typing.Any) -> typing.Any:
+        if is_encoded(value):
+            try:
+                # What comes out is the user's own, and is not searched again.
+                return json.loads(self.decode(base64.b64decode(value[ENCODED_MEMBER], validate=True)))
+            except Exception as error:  # noqa: BLE001  `whole` raises it. Its text might quote what is secret.
+                unread = _Undecoded(value)
+                unread.reason = type(error).__name__
+                return unread
+        if isinstance(value, dict):
+            return {name: self.read(inner) for name, inner in value.items()}
+        return [self.read(inner) for inner in value] if isinstance(value, list) else value
+
+    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
+        if isinstance(value, _Undecoded):
+            raise Undecodable(f"the {place} cannot be decoded ({value.reason}): another codec or key has encoded it")
+        for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+            self.require_decoded(inner, place)
+        return value
+
+    def redact(self, reason: object) -> str:
+        log.warning("%s", reason)
+        return "a value does not fit; the log of the worker says which, since a codec hides values from nodes"
+
+
+# apus/progress.py
+
+class ProgressSender(ProcessLocal):
+    """Says how far attempts are, in a thread of its own that begins with the first word: the latest of each, at most once a second."""
+
+    def __init__(self, nodes: Transport) -> None:
+        self.nodes = nodes
+        self.is_over = False
+        super().__init__()
+
+    def _reset(self) -> None:
+        self.news: dict[str, dict[str, typing.Any]] = {}
+        self.change = threading.Condition()
+        self.has_begun = False
+
+    def end(self) -> None:
+        with self.change:
+            self.is_over = True
+            self.change.notify()
+
+    def tell(self, lease: str, news: dict[str, typing.Any]) -> None:
+        fork_guard.check()
+        with self.change:
+            self.news.setdefault(lease, {}).update(news)
+            self.change.notify()
+            if not self.has_begun:
+                self.has_begun = True
+                threading.Thread(target=self.run, name="apus-herald", daemon=True).start()
+
+    def run(self) -> None:
+        while not self.is_over:
+            with self.change:
+                self.change.wait_for(lambda: self.news or self.is_over)
+                news, self.news = self.news, {}
+            for lease, latest in news.items():
+                try:
+                    self.nodes.request_once("POST", f"/api/leases/{lease}/progress", to_json(latest), timeout=5)
+                except (Refused, Unavailable) as error:
+                    log.debug("nobody hears how far an attempt is: %s", error)
+            time.sleep(1)
+
+
+@dataclasses.dataclass(frozen=True)
+class LeaseHandle:
+    """Tells the cluster about an attempt that runs."""
+
+    id: str
+    herald: ProgressSender
+
+    def progress(self, fraction: float, note: str | None) -> None:
+        fraction = float(fraction)
+        self.herald.tell(self.id, {
+            "progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)})
+
+    def keep(self, checkpoint: typing.Any) -> None:
+        """Like `save`, but waits for nobody: the latest one is told within a second."""
+        self.herald.tell(self.id, {"checkpoint": checkpoint})
+
+    def save(self, checkpoint: typing.Any) -> bool:
+        """False: the lease is lost."""
+        try:
+            self.herald.nodes.request("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
+        except Refused as error:
+            if error.status != 410:
+                raise
+            return False
+        return True
+
+
+# apus/version.py
+
+__version__ = "1.3.0"
+
+
+# apus/tracing.py
+
+@contextlib.contextmanager
+def trace_span(operation: str, task_type: str, about: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[None]:
+    """One trace goes from a submission, whose headers are `carrier`, to the attempts, where these are in the metadata."""
+    if "opentelemetry" not in sys.modules:
+        yield
+        return
+    from opentelemetry import propagate, trace
+
+    is_sent = operation == "send"
+    about = {"messaging.system": "apus", "messaging.operation.type": operation, "messaging.destination.name": task_type} | about
+    with trace.get_tracer("apus", __version__).start_as_current_span(
+        f"{'submit' if is_sent else operation} {task_type}", None if is_sent else propagate.extract(carrier),
+        trace.SpanKind.PRODUCER if is_sent else trace.SpanKind.CONSUMER, about,
+    ):
+        if is_sent:
+            propagate.inject(carrier)
+        yield
+
+
+@contextlib.contextmanager
+def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> collections.abc.Iterator[dict[str, str]]:
+    """The headers of a submission. `are_declared`: the cluster takes the types before it has seen a worker that serves them."""
+    names = sorted(set(task_types))
+    headers = {"Apus-Declared": ", ".join(map(quote_header, names))} if are_declared else {}
+    with trace_span("send", ", ".join(names), {}, headers):
+        yield headers
+
+
+# apus/context.py
+
+class Later(BaseException):
+    """Raised by a handler: "not yet". Its slot is free, no retry is used, and the function begins anew after `seconds`.
+
+    With `signal` or `task` it begins when these have come, and after `seconds` at the latest; see `Context.wait`. It is no `Exception`, so
+    `except Exception` lets it pass.
+    """
+
+    def __init__(
+        self, seconds: Duration | None = None, *, signal: str | collections.abc.Sequence[str] = (),
+        task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
+    ) -> None:
+        signals, tasks = as_list(signal), option_to_json(as_list(task))
+        if seconds is None and not signals and not tasks:
+            raise TypeError("apus.Later needs seconds, a signal or a task, as in apus.Later(300)")
+        #: As nodes get it.
+        self._wait: dict[str, typing.Any] = {"signals": signals, "tasks": tasks, "any": any}
+        if seconds is not None:
+            # A moment that is past means: at once.
+            self._wait["seconds"] = max(0, option_to_json(seconds))
+        to_json(self._wait, "apus.Later")
+        # A node would refuse these when the function has ended, and nobody would see the line.
+        if self._wait.get("seconds", 0) > MAX_WAIT_SECONDS or len(signals) + len(tasks) > MAX_AWAITED:
+            raise ValueError(f"an attempt may wait for a year, and for {MAX_AWAITED} signals and tasks")
+        for name in signals:
+            if not isinstance(name, str) or not 1 <= len(name.encode()) <= MAX_SIGNAL_NAME_BYTES or re.search(r"[\0-\x1f\x7f]", name):
+                raise ValueError(f"the name of a signal has 1 to {MAX_SIGNAL_NAME_BYTES} bytes without control characters, got {name!r:.80}")
+        super().__init__(seconds)
+
+
 @dataclasses.dataclass(frozen=True)
 class Context:
     """What a handler may know of its attempt: it is given to its second parameter, if it has one."""
@@ -293,7 +1557,7 @@ class Context:
     parents: list[dict[str, typing.Any]]
     #: What an earlier attempt has left by `save`; None: nothing.
     checkpoint: typing.Any = None
-    _lease: _Lease | None = dataclasses.field(default=None, repr=False)
+    _lease: LeaseHandle | None = dataclasses.field(default=None, repr=False)
     _client: Client | None = dataclasses.field(default=None, repr=False)
     _stop: threading.Event = dataclasses.field(default_factory=threading.Event, repr=False)
     _reason: list[str] = dataclasses.field(default_factory=list, repr=False)
@@ -364,11 +1628,11 @@ class Context:
     def _result(self, parent: dict[str, typing.Any]) -> typing.Any:
         if self._client and parent["result_bytes"] and "result" not in parent:
             return self._client.result(parent["id"])
-        return _codec.whole(parent.get("result"), "result of a parent")
+        return current_codec().require_decoded(parent.get("result"), "result of a parent")
 
     def wait(
-        self, signal: str | collections.abc.Sequence[str] = (), seconds: _Duration | None = None, *,
-        task: _Id | collections.abc.Sequence[_Id] = (), any: bool = False,
+        self, signal: str | collections.abc.Sequence[str] = (), seconds: Duration | None = None, *,
+        task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
     ) -> typing.Any:
         """The value of a signal, or the result of a task; None if `seconds` were over first. Of several a list, the signals first.
 
@@ -377,7 +1641,8 @@ class Context:
 
         `any`: the first of them is enough. Raises `TaskFailed` for one that has ended without a result.
         """
-        signals, tasks = _several(signal), _several(task)
+
+        signals, tasks = as_list(signal), as_list(task)
         if not signals and not tasks:
             if signal != () or task != ():
                 return []
@@ -385,7 +1650,7 @@ class Context:
         if not self.id:
             raise RuntimeError("only the attempt of a single task can wait: no task runs here, or a chunk does")
         heard = {("signal", each["signal"]) if "signal" in each else ("task", each["id"]): each for each in self.awaited}
-        wanted = [*(("signal", name) for name in signals), *(("task", id.lower()) for id in _option(tasks))]
+        wanted = [*(("signal", name) for name in signals), *(("task", id.lower()) for id in option_to_json(tasks))]
         open = [one for one in wanted if not heard.get(one, {}).get("status")]
         is_met = len(open) < len(wanted) if any else not open
         if not is_met and (seconds is None or not heard.keys() >= set(open)):
@@ -404,7 +1669,8 @@ class Context:
 
         If the list has no other item it raises `Failure`, so the item uses its retries, and ends as a dead letter by itself.
         """
-        _beside("gathering", "again")(self, list(items))
+
+        resubmit_items(self, list(items))
 
     def progress(self, fraction: float, note: str | None = None) -> None:
         """Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails: as often as you like."""
@@ -423,10 +1689,10 @@ class Context:
 
     def _written(self, checkpoint: typing.Any) -> typing.Any:
         """As nodes get it."""
-        checkpoint = _codec.write(self.task_type, checkpoint, "checkpoint")
-        size = len(_json(checkpoint, "checkpoint"))
-        if size > _CHECKPOINT_BYTES:
-            raise ValueError(f"a checkpoint may have {_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
+        checkpoint = current_codec().write(self.task_type, checkpoint, "checkpoint")
+        size = len(to_json(checkpoint, "checkpoint"))
+        if size > MAX_CHECKPOINT_BYTES:
+            raise ValueError(f"a checkpoint may have {MAX_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
         return checkpoint
 
     def _save(self, checkpoint: typing.Any) -> None:
@@ -441,16 +1707,16 @@ class Context:
 
 
 #: Where no task runs, progress and checkpoints are nobody's: a function can be called like any other.
-_NOWHERE = Context(id="", task_type="", queue="", attempt=0, token="", deadline=math.inf, metadata={}, parents=[])
-_attempted: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=_NOWHERE)
+NO_ATTEMPT = Context(id="", task_type="", queue="", attempt=0, token="", deadline=math.inf, metadata={}, parents=[])
+active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=NO_ATTEMPT)
 
 
 @contextlib.contextmanager
-def _attempt(context: Context) -> collections.abc.Iterator[None]:
-    token = _attempted.set(context)
+def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
+    token = active_context.set(context)
     about = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
     try:
-        with _span("process", context.task_type, about, context.metadata):
+        with trace_span("process", context.task_type, about, context.metadata):
             yield
     except Later as later:
         if place := context._known.get("place"):
@@ -458,737 +1724,32 @@ def _attempt(context: Context) -> collections.abc.Iterator[None]:
             later._wait["checkpoint"] = context._written(place.checkpoint())
         raise
     finally:
-        _attempted.reset(token)
+        active_context.reset(token)
 
 
-def _span(*about: typing.Any) -> contextlib.AbstractContextManager[None]:
-    """Of OpenTelemetry, if the program has loaded it, and the folder `apus` is there."""
-    if "opentelemetry" in sys.modules:
-        with contextlib.suppress(ImportError):
-            return typing.cast(contextlib.AbstractContextManager[None], _beside("tracing", "span")(*about))
-    return contextlib.nullcontext()
-
-
-@contextlib.contextmanager
-def _submitting(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> collections.abc.Iterator[dict[str, str]]:
-    """The headers of a submission. `are_declared`: the cluster takes the types before it has seen a worker that serves them."""
-    names = sorted(set(task_types))
-    headers = {"Apus-Declared": ", ".join(map(_quoted, names))} if are_declared else {}
-    with _span("send", ", ".join(names), {}, headers):
-        yield headers
-
-
-class _Current:
+class CurrentContext:
     """The `Context` of the attempt that runs here."""
 
     def __getattr__(self, name: str) -> typing.Any:
-        return getattr(_attempted.get(), name)
+        return getattr(active_context.get(), name)
 
     def __repr__(self) -> str:
-        return f"{_attempted.get()!r}"
+        return f"{active_context.get()!r}"
 
 
-@dataclasses.dataclass(frozen=True)
-class _Lease:
-    """Tells the cluster about an attempt that runs."""
+current: Context = typing.cast(Context, CurrentContext())
 
-    id: str
-    herald: _Herald
 
-    def progress(self, fraction: float, note: str | None) -> None:
-        fraction = float(fraction)
-        self.herald.tell(self.id, {
-            "progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else _text(note)})
+# apus/hooks.py
 
-    def keep(self, checkpoint: typing.Any) -> None:
-        """Like `save`, but waits for nobody: the latest one is told within a second."""
-        self.herald.tell(self.id, {"checkpoint": checkpoint})
-
-    def save(self, checkpoint: typing.Any) -> bool:
-        """False: the lease is lost."""
-        try:
-            self.herald.nodes.ask("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
-        except Refused as error:
-            if error.status != 410:
-                raise
-            return False
-        return True
-
-
-# Processes
-
-
-class _Owned:
-    """What belongs to one process: connections, threads, locks. A copy that a fork has made begins anew."""
-
-    def __init__(self) -> None:
-        self._renew()
-        _forks.owned.add(self)
-
-    def _renew(self) -> None:
-        """Makes all that no other process may have, at the beginning and in each child."""
-        raise NotImplementedError
-
-
-class _Forks:
-    """Closes in a child what its parent has open. Otherwise both would read the same answers, and a node would take a worker for
-    alive whose children are."""
-
-    def __init__(self) -> None:
-        self.process = os.getpid()
-        self.owned: weakref.WeakSet[_Owned] = weakref.WeakSet()
-        self.sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-        #: Held while a socket is made, so that a fork finds each of them here.
-        self.lock = threading.RLock()
-        self.mask: collections.abc.Iterable[int] = ()
-        if hasattr(os, "register_at_fork"):
-            os.register_at_fork(before=self.prepare, after_in_parent=self.resume, after_in_child=self.begin_child)
-
-    def prepare(self) -> None:
-        self.lock.acquire()
-        # What ends a child at once, as `terminate()` does, has to wait until the child has no handlers of a worker any more.
-        self.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
-
-    def resume(self) -> None:
-        mask = self.mask
-        self.lock.release()
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-
-    def begin_child(self) -> None:
-        try:
-            self.notice()
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, self.mask)
-
-    def notice(self) -> None:
-        """To be called before anything open is used: Python does not hear of each fork, as of those by C libraries."""
-        if self.process == os.getpid():
-            return
-        self.process = os.getpid()
-        self.lock = threading.RLock()
-        for opened in list(self.sockets):
-            # Unlike `close` it does not wait for those who read; and the connection itself goes on in the parent.
-            descriptor = opened.detach()
-            if descriptor >= 0:
-                os.close(descriptor)
-        self.sockets = weakref.WeakSet()
-        for owned in list(self.owned):
-            owned._renew()
-
-
-_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-_forks = _Forks()
-
-
-def _exit(code: int, *, at_exit_until: float | None = None) -> None:
-    """Ends the process, whatever its threads do. What was printed comes out, unless nobody reads it.
-
-    `at_exit_until`: how long functions of `atexit` may take; None: they are left out.
-    """
-
-    def tidy() -> None:
-        if at_exit_until:
-            getattr(atexit, "_run_exitfuncs")()  # noqa: B009
-        for stream in (sys.stdout, sys.stderr):
-            with contextlib.suppress(Exception):
-                stream.flush()
-
-    with contextlib.suppress(RuntimeError):
-        tidying = threading.Thread(target=tidy, daemon=True)
-        tidying.start()
-        tidying.join(max(0.5, (at_exit_until or 0) - time.monotonic()))
-    os._exit(code)
-
-
-def _exit_by(moment: float, code: int, *, is_hanging: bool) -> None:
-    """Once the program has ended, Python waits for all threads and pools: only until `moment`, and not at all if some are known to hang."""
-    has_ended = threading.Event()
-
-    def wait() -> None:
-        has_ended.wait()
-        if not is_hanging:
-            time.sleep(max(0.5, moment - time.monotonic()))
-        _exit(code or int(hasattr(sys, "last_type")), at_exit_until=moment)
-
-    threading.Thread(target=wait, name="apus-end", daemon=True).start()
-    # Where `concurrent.futures` waits for its threads, too. What is in `atexit` comes later.
-    getattr(threading, "_register_atexit")(has_ended.set)  # noqa: B009
-
-
-def _log_to_stderr(level: str) -> None:
-    """Each line has the id of its task. Modules may set it up otherwise: each record has `apus_task`."""
-    make = logging.getLogRecordFactory()
-
-    def make_with_task(*arguments: typing.Any, **named: typing.Any) -> logging.LogRecord:
-        record = make(*arguments, **named)
-        record.apus_task = current.id or "-"
-        return record
-
-    logging.setLogRecordFactory(make_with_task)
-    logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s [%(apus_task)s]: %(message)s")
-
-
-# JSON
-
-
-def _json(value: typing.Any, place: str = "") -> bytes:
-    """Raises `_NoJSON`, which names the part that JSON does not have."""
-    try:
-        text = json.dumps(value, allow_nan=False, separators=(",", ":"))
-        if "\\ud" in text and not _is_text(json.dumps(value, ensure_ascii=False)):
-            raise ValueError("half of a surrogate pair")
-    except (TypeError, ValueError, RecursionError) as error:
-        raise _NoJSON(_misfit(value, place, ()) or f"{place or 'the body'} is no JSON: {error}") from None
-    return text.encode()
-
-
-def _is_text(text: str) -> bool:
-    """False: it has half of a surrogate pair, as Python makes of a file name that is not UTF-8."""
-    try:
-        text.encode("utf-16", "surrogatepass").decode("utf-16")
-    except UnicodeDecodeError:
-        return False
-    return True
-
-
-def _misfit(value: typing.Any, place: str, around: tuple[int, ...]) -> str | None:
-    """A sentence about the first part of a value that JSON does not have. `around`: what it is in."""
-    name = place or "the body"
-    if value is None or isinstance(value, int):
-        return None
-    if isinstance(value, float):
-        return None if math.isfinite(value) else f"{name} is {json.dumps(float(value))}, which JSON does not have"
-    if isinstance(value, str):
-        return None if _is_text(value) else f"{name} has half of a surrogate pair, which JSON does not have: {value!a:.80}"
-    if not isinstance(value, (dict, list, tuple)):
-        return f"{name} is of type {type(value).__name__}, which JSON does not have"
-    if id(value) in around:
-        return f"{name} contains itself"
-    if len(around) == _JSON_DEPTH:
-        return f"{name} is nested deeper than {_JSON_DEPTH}"
-    around += (id(value),)
-    if not isinstance(value, dict):
-        return next(filter(None, (_misfit(element, f"{place}[{index}]", around) for index, element in enumerate(value))), None)
-    for key, element in value.items():
-        if not isinstance(key, (str, int, float, type(None))):
-            return f"{name} has a key of type {type(key).__name__}, which JSON does not have: {key!r:.80}"
-        inner = f"{place}.{key}".lstrip(".") if re.fullmatch(r"[\w-]+", f"{key}") else f"{place}[{key!a:.80}]"
-        found = _misfit(key, f"the key {inner}", around) or _misfit(element, inner, around)
-        if found:
-            return found
-    return None
-
-
-def _text(value: typing.Any) -> str:
-    """Something as a text that can be sent, whatever it is: halves of surrogate pairs are escaped."""
-    try:
-        return str(value).encode("utf-8", "backslashreplace").decode()
-    except Exception as error:  # noqa: BLE001  An exception of a user may have a faulty `__str__`.
-        return f"{type(value).__name__}, whose text raises {type(error).__name__}"
-
-
-def _shortened(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
-    """A text of more than `limit` bytes loses its middle. Twice as much is kept of its end, where a trace says most."""
-    data = text.encode()
-    if len(data) <= limit:
-        return text
-    third = (limit - len(gap)) // 3
-    return data[:third].decode(errors="ignore") + gap + data[-2 * third:].decode(errors="ignore")
-
-
-def _failure(
-    type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None,
-) -> dict[str, typing.Any]:
-    """A failure in a form that each node takes. How a failure is told never decides what becomes of its task."""
-    failure = {
-        "type": _text(type or "failure").encode()[:_NAME_BYTES].decode(errors="ignore"), "message": _shortened(_text(message), _MESSAGE_BYTES),
-        "retryable": bool(retryable),
-    }
-    if retry_after is not None:
-        try:
-            rest = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
-        except (TypeError, ValueError, OverflowError):
-            rest = math.nan
-        if math.isnan(rest):
-            log.warning("retry_after is no number of seconds: %r. The task is tried again as its own policy says", retry_after)
-        else:
-            failure["retry_after"] = min(max(rest, 0), _LONGEST_REST)
-    return failure
-
-
-def _is_encoded(value: typing.Any) -> bool:
-    return isinstance(value, dict) and len(value) == 1 and _ENCODED in value
-
-
-class _NoCodec:
-    """Leaves values as they are, until `use_codec` puts another one in its place."""
-
-    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
-        """A payload, result or checkpoint as nodes get it."""
-        return value
-
-    def write_tasks(self, body: A, path: str = "/api/tasks") -> A:
-        """The same of all payloads in a request."""
-        return body
-
-    def read(self, value: typing.Any) -> typing.Any:
-        """Decodes what is encoded in a value, at any depth. What cannot be decoded stays."""
-        return value
-
-    def whole(self, value: typing.Any, place: str) -> typing.Any:
-        """Raises `Undecodable` if `read` has left something."""
-        # Payloads that have gathered are encoded one by one.
-        if _is_encoded(value) or isinstance(value, list) and any(map(_is_encoded, value)):
-            raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
-        return value
-
-    def opened(self, value: typing.Any, place: str) -> typing.Any:
-        return self.whole(self.read(value), place)
-
-    def open(self, context: Context) -> None:
-        """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
-        object.__setattr__(context, "checkpoint", self.opened(context.checkpoint, "checkpoint"))
-        object.__setattr__(context, "parents", self.read(context.parents))
-        object.__setattr__(context, "awaited", self.read(context.awaited))
-
-    def told(self, reason: object) -> str:
-        """What nodes may hear of a reason that quotes a value."""
-        return f"{reason}"
-
-
-_codec = _NoCodec()
-
-
-# Values
-
-
-class _Misfit(TypeError):
-    """A value that is not as its annotation says. The text names its place: `resize(width): must be int, got 'wide'`."""
-
-    def __init__(self, place: str, reason: str) -> None:
-        super().__init__(reason if reason.startswith(place) else f"{place}: {reason}")
-        self.place = place
-
-    @staticmethod
-    def wanted(name: str, value: typing.Any, place: str) -> _Misfit:
-        return _Misfit(place, f"must be {name}, got {value!a:.80}")
-
-
-#: Both get a value and its place.
-_Way = collections.abc.Callable[[typing.Any, str], typing.Any]
-_FORMS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "text", list: "array", dict: "object"}
-_ANY_FORM = frozenset(_FORMS.values())
-
-
-def _same(value: typing.Any, _: str) -> typing.Any:
-    return value
-
-
-@dataclasses.dataclass(eq=False)
-class _Shape:
-    """How values of a type travel: `out` makes JSON of one, and `back` makes it anew. Both raise `_Misfit`."""
-
-    #: As messages say it.
-    name: str
-    #: What may stand for it in JSON.
-    forms: frozenset[str]
-    accepts: collections.abc.Callable[[typing.Any], bool] = lambda _: True
-    write: _Way = _same
-    read: _Way = _same
-    #: Of an object with certain members.
-    members: frozenset[str] | None = None
-
-    def out(self, value: typing.Any, place: str) -> typing.Any:
-        if not self.accepts(value):
-            raise _Misfit.wanted(self.name, value, place)
-        return self.write(value, place)
-
-    def back(self, value: typing.Any, place: str) -> typing.Any:
-        if _FORMS.get(type(value)) not in self.forms:
-            raise _Misfit.wanted(self.name, value, place)
-        return self.read(value, place)
-
-    def is_like(self, other: _Shape) -> bool:
-        """Whether the same JSON may stand for different values of both. Where both ways are one, the JSON is the value."""
-        if self.write is self.read and other.write is other.read:
-            return False
-        return bool(self.forms & other.forms) and (self.members is None or other.members is None or self.members == other.members)
-
-
-_ANYTHING = _Shape("anything", _ANY_FORM)
-
-
-def _leaf(
-    kind: type, write: collections.abc.Callable[[typing.Any], typing.Any], read: collections.abc.Callable[[typing.Any], typing.Any],
-    forms: collections.abc.Iterable[str] = ("text",), name: str = "",
-) -> _Shape:
-    """Of what a text or a number stands for."""
-    # For Python a moment is a date, too. It would lose its time.
-    others = datetime.datetime if kind is datetime.date else ()
-    name = name or kind.__name__
-
-    def back(value: typing.Any, place: str) -> typing.Any:
-        try:
-            return read(value)
-        except (ArithmeticError, ValueError):
-            raise _Misfit.wanted(name, value, place) from None
-
-    return _Shape(
-        name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, others), lambda value, _: write(value), back)
-
-
-def _moment(text: str) -> datetime.datetime:
-    """By RFC 3339, of which Python 3.10 reads a part."""
-    text = re.sub(r"\.(\d+)", lambda digits: f".{digits[1][:6]:0<6}", text)
-    return datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
-
-
-def _seconds(duration: datetime.timedelta) -> float:
-    seconds = duration.total_seconds()
-    return int(seconds) if seconds.is_integer() else seconds
-
-
-def _float(value: float, _: str) -> float:
-    return float(value)
-
-
-_LEAVES: dict[typing.Any, _Shape] = {
-    type(None): _Shape("None", frozenset({"null"}), lambda value: value is None),
-    bool: _Shape("bool", frozenset({"bool"}), lambda value: isinstance(value, bool)),
-    int: _Shape("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool)),
-    float: _Shape(
-        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool), _float, _float),
-    str: _Shape("str", frozenset({"text"}), lambda value: isinstance(value, str)),
-    datetime.datetime: _leaf(datetime.datetime, datetime.datetime.isoformat, _moment),
-    datetime.date: _leaf(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
-    datetime.time: _leaf(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat),
-    datetime.timedelta: _leaf(datetime.timedelta, _seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float")),
-    decimal.Decimal: _leaf(decimal.Decimal, str, decimal.Decimal),
-    uuid.UUID: _leaf(uuid.UUID, str, uuid.UUID),
-    bytes: _leaf(bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, validate=True)),
-}
-#: What an annotation accepts, and what is made for it.
-_ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
-    list: (list, list), tuple: (tuple, tuple), set: (set, set), frozenset: (frozenset, frozenset),
-    collections.abc.Sequence: ((list, tuple), list), collections.abc.Set: ((set, frozenset), frozenset),
-}
-
-
-class _Shapes:
-    """Makes the shapes of types. `of` raises `TypeError` for one that cannot travel, with its place.
-
-    `is_loose`: only dataclasses and what is made of them are looked at. Anything else is passed on as it is.
-    """
-
-    def __init__(self, *, is_loose: bool = False) -> None:
-        self.is_loose = is_loose
-        #: Those that may contain themselves.
-        self.records: dict[typing.Any, _Shape] = {}
-
-    def of(self, kind: typing.Any, place: str) -> _Shape:
-        origin, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
-        if origin in (typing.Union, types.UnionType):
-            return self.union(arguments, place)
-        if dataclasses.is_dataclass(origin) and (self.is_loose or origin is not Context):
-            nothing = dataclasses.MISSING
-            return self.record(origin, {
-                field.name: field.default is nothing and field.default_factory is nothing for field in dataclasses.fields(origin) if field.init
-            }, place)
-        if self.is_loose:
-            return self.loose(kind, origin, arguments, place)
-        if origin in (typing.Any, object) or isinstance(origin, typing.TypeVar):
-            return _ANYTHING
-        if origin in _LEAVES:
-            return _LEAVES[origin]
-        if origin in _ARRAYS:
-            return self.array(origin, arguments, place)
-        if origin in (dict, collections.abc.Mapping):
-            return self.mapping(arguments, place)
-        if origin is typing.Literal and all(type(value) in (str, int, bool, type(None)) for value in arguments):
-            return self.choice(" or ".join(f"{value!r}" for value in arguments), arguments)
-        # Aliases, `NewType`, and what only says more of a type.
-        inner = getattr(origin, "__value__", None) or getattr(origin, "__supertype__", None)
-        if inner or getattr(origin, "__name__", "") in ("Annotated", "Required", "NotRequired", "ReadOnly"):
-            return self.of(inner or arguments[0], place)
-        if isinstance(origin, type) and (shape := self.special(origin, place)):
-            return shape
-        cure = "use `apus.current` in its place" if kind is Context else "a dataclass of what JSON has can"
-        raise TypeError(f"{place}: values of type {getattr(kind, '__name__', kind)} cannot travel: {cure}")
-
-    def special(self, kind: typing.Any, place: str) -> _Shape | None:
-        if issubclass(kind, pathlib.PurePath):
-            return _leaf(kind, os.fspath, kind)
-        if issubclass(kind, enum.Enum) and all(type(member.value) in (str, int, float, bool, type(None)) for member in kind):
-            values = [member.value for member in kind]
-            name = f"{kind.__name__} ({' or '.join(map(repr, values)):.200})"
-            return _leaf(kind, operator.attrgetter("value"), kind, [_FORMS[type(value)] for value in values], name)
-        if typing.is_typeddict(kind):
-            return self.record(kind, {name: name in kind.__required_keys__ for name in kind.__annotations__}, place)
-        if issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
-            return self.record(kind, {name: name not in kind._field_defaults for name in kind._fields}, place)
-        if hasattr(kind, "model_validate_json"):
-            # Of pydantic.
-            return _Shape(
-                kind.__name__, frozenset({"object"}), lambda value: type(value) is kind,
-                lambda value, _: value.model_dump(mode="json", by_alias=True, round_trip=True),
-                lambda value, place: _checked(kind.model_validate_json, place, _json(value)), frozenset(kind.model_fields))
-        return None
-
-    def loose(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> _Shape:
-        if kind in (int, str, bool, float):
-            return _LEAVES[kind]
-        if origin is list and arguments:
-            shape = self.array(list, arguments, place)
-        elif origin is dict and len(arguments) == 2:
-            shape = self.mapping((typing.Any, arguments[1]), place)
-        else:
-            return _ANYTHING
-        return _Shape("", _ANY_FORM, read=lambda value, place: shape.back(value, place) if isinstance(value, origin) else value)
-
-    def union(self, kinds: tuple[typing.Any, ...], place: str) -> _Shape:
-        if self.is_loose and (len(kinds) > 2 or type(None) not in kinds):
-            return _ANYTHING
-        # What takes less comes first: 3 is a `float`, too, and an object may lack members that have defaults.
-        shapes = [_LEAVES[kind] if kind is type(None) else self.of(kind, place) for kind in kinds]
-        shapes.sort(key=lambda shape: (shape.name == "float", len(shape.members or ()), shape.name != "None"))
-        for index, shape in enumerate(shapes):
-            for other in [] if self.is_loose else shapes[:index]:
-                if shape.is_like(other):
-                    raise TypeError(f"{place}: JSON cannot tell {other.name} from {shape.name}: name one of them")
-
-        def carry(way: str) -> _Way:
-            def carry(value: typing.Any, place: str) -> typing.Any:
-                inner: TypeError | None = None
-                for shape in shapes:
-                    try:
-                        return getattr(shape, way)(value, place)
-                    except _Misfit as misfit:
-                        # What is wrong within a value says more than that the value is.
-                        inner = inner if misfit.place == place else misfit
-                raise inner or _Misfit.wanted(name, value, place)
-
-            return carry
-
-        name, forms = " or ".join(shape.name for shape in shapes), frozenset().union(*(shape.forms for shape in shapes))
-        return _Shape(name, _ANY_FORM if self.is_loose else forms, write=carry("out"), read=carry("back"))
-
-    @staticmethod
-    def choice(name: str, values: tuple[typing.Any, ...]) -> _Shape:
-        def carry(value: typing.Any, place: str) -> typing.Any:
-            # Of equal values, such as `True` and 1, the type counts.
-            if not any(type(value) is type(one) and value == one for one in values):
-                raise _Misfit.wanted(name, value, place)
-            return value
-
-        return _Shape(name, frozenset(_FORMS[type(value)] for value in values), write=carry, read=carry)
-
-    def array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> _Shape:
-        accepted, made = _ARRAYS[origin]
-        is_fixed = origin is tuple and bool(arguments) and arguments[-1] is not Ellipsis
-        shapes = [self.of(kind, f"{place}[{index if is_fixed else '...'}]")
-                  for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
-
-        def each(way: str, values: typing.Any, place: str) -> list[typing.Any]:
-            if is_fixed and len(values) != len(shapes):
-                raise _Misfit(place, f"must have {len(shapes)} elements, got {len(values)}")
-            return [getattr(shapes[index if is_fixed else 0], way)(value, f"{place}[{index}]") for index, value in enumerate(values)]
-
-        def write(value: typing.Any, place: str) -> list[typing.Any]:
-            values = each("out", value, place)
-            # Each process has an order of its own for sets, and the same request has to read the same.
-            return sorted(values, key=json.dumps) if isinstance(value, (set, frozenset)) else values
-
-        return _Shape(
-            origin.__name__, frozenset({"array"}), lambda value: isinstance(value, accepted), write,
-            lambda value, place: made(each("back", value, place)))
-
-    def mapping(self, arguments: tuple[typing.Any, ...], place: str) -> _Shape:
-        key, element = (self.of(kind, f"{place}[...]") for kind in arguments or (typing.Any, typing.Any))
-        is_text = key is _ANYTHING or key.forms == {"text"}
-        if not is_text and key.forms & {"text", "array", "object"}:
-            raise TypeError(f"{place}: keys of JSON are texts, and {key.name} is more than that")
-
-        def write(value: typing.Any, place: str) -> dict[typing.Any, typing.Any]:
-            keys = [key.out(name, f"{place}: the key {name!a:.80}") for name in value]
-            return {name if is_text else json.dumps(name): element.out(inner, f"{place}.{name}") for name, inner in zip(keys, value.values())}
-
-        def read(value: dict[str, typing.Any], place: str) -> dict[typing.Any, typing.Any]:
-            return {key.back(name if is_text else json.loads(name), f"{place}: the key {name!a:.80}"): element.back(inner, f"{place}.{name}")
-                    for name, inner in value.items()}
-
-        return _Shape("dict", frozenset({"object"}), lambda value: isinstance(value, collections.abc.Mapping), write, read)
-
-    def record(self, kind: typing.Any, members: dict[str, bool], place: str) -> _Shape:
-        """`members`: which of them are required."""
-        if kind in self.records:
-            return self.records[kind]
-        is_dict = typing.is_typeddict(kind)
-        shapes: dict[str, _Shape] = {}
-
-        def each(way: str, value: dict[str, typing.Any], place: str) -> dict[str, typing.Any]:
-            said = [f"{place}.{name} is missing" for name, is_required in members.items() if is_required and name not in value]
-            said += [f"{place} has no field {name!r}" for name in sorted(set(value) - set(members))]
-            if said:
-                raise _Misfit(place, "; ".join(said))
-            return {name: getattr(shapes[name], way)(inner, f"{place}.{name}") for name, inner in value.items()}
-
-        shape = self.records[kind] = _Shape(
-            kind.__name__, frozenset({"object"}), lambda value: type(value) is (dict if is_dict else kind),
-            lambda value, place: each("out", value if is_dict else {name: getattr(value, name) for name in members}, place),
-            lambda value, place: (kind if self.is_loose else functools.partial(_checked, kind, place))(**each("back", value, place)),
-            frozenset(members))
-        hints = typing.get_type_hints(kind, include_extras=is_dict)
-        if is_dict:
-            # Python does not see it where annotations are texts.
-            said = {name: getattr(typing.get_origin(hints[name]), "__name__", "") for name in members}
-            members |= {name: word == "Required" for name, word in said.items() if word in ("Required", "NotRequired")}
-        shapes |= {name: self.of(hints[name], f"{place}.{name}") for name in members}
-        return shape
-
-
-def _checked(make: collections.abc.Callable[..., A], place: str, *arguments: typing.Any, **members: typing.Any) -> A:
-    """What a class of the user makes, which may have reasons of its own to refuse."""
-    try:
-        return make(*arguments, **members)
-    except ValueError as error:
-        raise _Misfit(place, f"{error}") from None
-
-
-# Functions that run tasks
-
-P = typing.ParamSpec("P")
-#: Of what a submission takes, and what it is a promise of.
-S = typing.ParamSpec("S")
-R = typing.TypeVar("R")
-C = typing.TypeVar("C")
-_Duration = float | datetime.timedelta
-#: A function of the arguments of a call may stand for each option.
-_By = collections.abc.Callable[..., A]
-
-if typing.TYPE_CHECKING:
-    _Async = collections.abc.Coroutine[typing.Any, typing.Any, A]
-    _Sequence = collections.abc.Sequence
-    _Id: typing.TypeAlias = "str | TaskHandle[typing.Any]"
-
-    class _ByArguments(typing.Protocol):
-        @typing.overload
-        def __call__(self, function: collections.abc.Callable[P, _Async[R]], /) -> Task[P, _Async[R], P, R]: ...
-        @typing.overload
-        def __call__(self, function: collections.abc.Callable[P, R], /) -> Task[P, R, P, R]: ...
-
-    class _ByPayload(typing.Protocol):
-        @typing.overload
-        def __call__(self, function: collections.abc.Callable[P, _Async[R]], /) -> Task[P, _Async[R], ..., R]: ...
-        @typing.overload
-        def __call__(self, function: collections.abc.Callable[P, R], /) -> Task[P, R, ..., R]: ...
-
-    class _ByChunk(typing.Protocol):
-        @typing.overload
-        def __call__(self, function: collections.abc.Callable[[list[A]], None], /) -> Task[[list[A]], None, [A], None]: ...
-        @typing.overload
-        def __call__(
-            self, function: collections.abc.Callable[[list[A]], _Async[_Sequence[R | Failure]]], /,
-        ) -> Task[[list[A]], _Async[_Sequence[R | Failure]], [A], R]: ...
-        @typing.overload
-        def __call__(
-            self, function: collections.abc.Callable[[list[A]], _Sequence[R | Failure]], /,
-        ) -> Task[[list[A]], _Sequence[R | Failure], [A], R]: ...
-
-
-class Unique(typing.TypedDict, total=False):
-    """A task with the same key that has not begun takes a submission in."""
-
-    key: str | _By[str]
-    on_repeat: typing.Literal["keep", "replace", "append"]
-    #: Of `keep`.
-    until: typing.Literal["start", "end"] | _Duration
-    #: Of `replace`.
-    at_most: _Duration
-    #: Both of `append`.
-    size: int
-    align: _Duration
-
-
-class Options(typing.TypedDict, total=False):
-    """What a submission may say, as in `POST /api/tasks`."""
-
-    queue: str | _By[str]
-    priority: int | str | _By[int] | _By[str]
-    fairness_key: str | _By[str]
-    delay: _Duration | _By[_Duration]
-    run_at: datetime.datetime | _By[datetime.datetime]
-    expires_in: _Duration | _By[_Duration]
-    expires_at: datetime.datetime | _By[datetime.datetime]
-    timeout: _Duration | _By[_Duration]
-    max_retries: int | _By[int]
-    retry: dict[str, typing.Any]
-    delivery: typing.Literal["at_least_once", "at_most_once"]
-    result_ttl: _Duration | _By[_Duration]
-    submitted_by: str | _By[str]
-    metadata: dict[str, str] | _By[dict[str, str]]
-    idempotency_key: str | _By[str]
-    idempotency_window: _Duration | _By[_Duration]
-    ordering_key: str | _By[str]
-    unique: str | Unique | _By[str] | _By[Unique]
-    depends_on: collections.abc.Sequence[_Id | dict[str, str]]
-    on_dependency_failure: str
-    callback_url: str | _By[str]
-
-
-class Policy(Options, total=False):
-    """What a decorator may say: the options of all submissions, and more."""
-
-    #: The type of its tasks, if that is not to be the function's name: "mails.send".
-    task_type: str
-    #: What `python -m apus worker` runs the function in. One that is `async` runs on the loop.
-    runs: typing.Literal["process", "thread"]
-    #: `cron` or `every`.
-    schedule: dict[str, typing.Any]
-    #: For how many seconds a chunk waits for more tasks, once it has one.
-    within: _Duration
-    #: Earlier names of the function, whose tasks it runs, too.
-    former: tuple[str, ...]
-    #: Exceptions that no retry can help.
-    final: tuple[type[BaseException], ...]
-    #: Both of a queue of its own.
-    concurrency: int
-    rate_limit: float
-
-
-def _option(value: typing.Any) -> typing.Any:
-    """An option as the HTTP API has it."""
-    if isinstance(value, datetime.timedelta):
-        return _seconds(value)
-    if isinstance(value, datetime.datetime):
-        # One without a time zone is by the clock of this machine.
-        return value.astimezone().isoformat()
-    if isinstance(value, TaskHandle):
-        return value.id
-    if isinstance(value, dict):
-        return _options(value)
-    return [_option(element) for element in value] if isinstance(value, (list, tuple)) else value
-
-
-def _options(options: collections.abc.Mapping[str, typing.Any]) -> dict[str, typing.Any]:
-    return {name: _option(value) for name, value in options.items()}
-
-
-def _known(options: dict[str, typing.Any], names: collections.abc.Iterable[str], place: str) -> dict[str, typing.Any]:
-    for name in options:
-        if name not in names:
-            near = difflib.get_close_matches(name, names, 1)
-            raise TypeError(f"{place}: there is no option {name!r}" + (f", did you mean {near[0]!r}?" if near else ""))
-    return options
-
-
-class _Hooks:
+class Hooks:
     """Functions with one `yield`, each around something. The first one is the outermost."""
 
     def __init__(self) -> None:
         self.all: list[tuple[bool, collections.abc.Callable[[], typing.Any]]] = []
 
     def add(self, hook: H) -> H:
-        if any(_is_of_program(inspect.unwrap(known), hook) for _, known in self.all):
+        if any(is_main_module_copy(inspect.unwrap(known), hook) for _, known in self.all):
             return hook
         is_async = inspect.isasyncgenfunction(hook)
         made = contextlib.asynccontextmanager(hook) if is_async else contextlib.contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook
@@ -1216,6 +1777,54 @@ class _Hooks:
             yield
 
 
+def is_main_module_copy(known: Handler, function: Handler) -> bool:
+    """Whether `function` is one of the program that was started, whose module somebody imports by its name: the first one stays."""
+    one, other = (getattr(each, "__code__", None) for each in (known, function))
+    return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
+                and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))
+
+
+# apus/policy.py
+
+class Queue(str):
+    """The name of a queue, with its limits in the whole cluster, which hold once they are declared: `apus.Queue("images", concurrency=4)`."""
+
+    #: As `PATCH /api/queues/NAME` takes them.
+    settings: dict[str, typing.Any]
+
+    def __new__(
+        cls, name: str, *, concurrency: int | None = None, rate_limit: float | None = None, max_length: int | None = None,
+        max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
+        timeout: Duration | None = None, weight: int | None = None,
+    ) -> Queue:
+        made = super().__new__(cls, name)
+        given = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
+                 "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
+        made.settings = options_to_json({setting: value for setting, value in given.items() if value is not None})
+        return made
+
+    @property
+    def name(self) -> str:
+        return str(self)
+
+
+def exponential(base: Duration = 1, *, max: Duration = 3600, jitter: float = 0.2) -> dict[str, typing.Any]:
+    """For `retry`: a rest of `base` seconds, then twice as long each time, and `max` at most."""
+    return options_to_json({"backoff": "exponential", "base": base, "max": max, "jitter": jitter})
+
+
+def cron(expression: str, time_zone: str = "UTC", **options: typing.Any) -> dict[str, typing.Any]:
+    """For `schedule`: `apus.cron("0 6 * * 1-5", "Europe/Zurich")`. `options` are other fields of schedules, such as `catch_up="one"`."""
+    return {"cron": expression, "time_zone": time_zone} | options_to_json(options)
+
+
+def every(interval: Duration, **options: typing.Any) -> dict[str, typing.Any]:
+    """For `schedule`: each so many seconds. `options` are as with `cron`."""
+    return options_to_json({"interval": interval} | options)
+
+
+# apus/definition.py
+
 @dataclasses.dataclass(eq=False)
 class Definition:
     """A function that runs tasks, and what its decorator says of it."""
@@ -1228,7 +1837,7 @@ class Definition:
     #: How many tasks it gets at once, as a list; None: one, and no list.
     chunk: int | None = None
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict)
-    around: _Hooks = dataclasses.field(default_factory=_Hooks)
+    around: Hooks = dataclasses.field(default_factory=Hooks)
     runs: str = "process"
     schedule: dict[str, typing.Any] | None = None
     within: float = 1
@@ -1261,10 +1870,10 @@ class Definition:
             return {}
 
     @functools.cached_property
-    def parameters(self) -> dict[str, _Shape]:
+    def parameters(self) -> dict[str, Serializer]:
         """How its arguments travel."""
-        shapes = _Shapes(is_loose=self.has_payload)
-        made: dict[str, _Shape] = {}
+        shapes = SerializerFactory(is_loose=self.has_payload)
+        made: dict[str, Serializer] = {}
         for name, parameter in self.signature.parameters.items():
             # After the payload comes the `Context`.
             place, kind = f"{self.name}({name})", typing.Any if self.has_payload and made else self.hints.get(name, typing.Any)
@@ -1282,9 +1891,9 @@ class Definition:
                 if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)]
 
     @functools.cached_property
-    def result(self) -> _Shape:
+    def result(self) -> Serializer:
         """How what it returns travels."""
-        return _Shapes().of(typing.Any if self.has_payload else self.hints.get("return", typing.Any), f"the result of {self.name}")
+        return SerializerFactory().of(typing.Any if self.has_payload else self.hints.get("return", typing.Any), f"the result of {self.name}")
 
     def check(self) -> None:
         """Raises `TypeError` for what can never work."""
@@ -1317,12 +1926,12 @@ class Definition:
 
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
         """Raises `TypeError` if they are not the arguments of the function."""
-        signature = _payload_alone if self.has_payload else self.signature
+        signature = _PAYLOAD_SIGNATURE if self.has_payload else self.signature
         try:
             bound = signature.bind(*arguments, **named)
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
-        promised = {name: value for name, value in bound.arguments.items() if _Promise.stands_for(value)}
+        promised = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
         if promised and (self.has_payload or self.chunk):
             raise TypeError(f"{self.name}: only a function with arguments takes steps as such. Name them in `after`, and read `results()`")
         if self.has_payload:
@@ -1330,18 +1939,18 @@ class Definition:
             values = dict(bound.arguments)
         else:
             try:
-                values = {name: self.parameters[name].out(value, f"{self.name}({name})")
+                values = {name: self.parameters[name].dump(value, f"{self.name}({name})")
                           for name, value in bound.arguments.items() if name not in promised}
-            except _Misfit as error:
+            except Mismatch as error:
                 raise TypeError(f"{error}") from None
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
         if payload is values and "idempotency_key" in options:
             payload = self._whole(values)
         try:
-            size = len(_json(payload))
-        except _NoJSON as error:
-            places = (_misfit(value, f"{self.name}({name})", ()) for name, value in values.items())
-            raise _NoJSON(next(filter(None, places), f"{error}")) from None
+            size = len(to_json(payload))
+        except NotJSON as error:
+            places = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
+            raise NotJSON(next(filter(None, places), f"{error}")) from None
         bound.apply_defaults()
         settled = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
         if isinstance(unique := settled.get("unique"), dict) and callable(unique.get("key")):
@@ -1349,7 +1958,7 @@ class Definition:
         elif callable(options.get("unique")):
             settled["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
         self._check_unique(settled)
-        return Call(self, payload, _options(settled), size, promised)
+        return Call(self, payload, options_to_json(settled), size, promised)
 
     def _whole(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """The payload of a call with a key: it says all that the key has seen, so calls of one meaning are one request.
@@ -1361,63 +1970,39 @@ class Definition:
             # A default that cannot travel stays where it is.
             with contextlib.suppress(TypeError):
                 if parameter.default is not parameter.empty:
-                    default = self.parameters[name].out(parameter.default, name)
-                    if name not in values or _json(values[name]) == _json(default):
+                    default = self.parameters[name].dump(parameter.default, name)
+                    if name not in values or to_json(values[name]) == to_json(default):
                         defaults[name] = default
         given = {name: value for name, value in values.items() if name not in defaults}
-        return given | {_DEFAULTS: defaults} if defaults else given
+        return given | {DEFAULTS_MEMBER: defaults} if defaults else given
 
     # Running
 
-    def run(self, task: dict[str, typing.Any], context: Context) -> typing.Any:
-        """Runs an attempt. `task` is as `POST /api/leases` tells it. Returns its result as JSON, or an awaitable of that.
-
-        `apus.current` is `context` meanwhile, and the hooks of `around` are around it. Of a chunk the payload is a list, and so is the
-        result: an exception in it is how one of the tasks has failed.
-        """
-        _codec.open(context)
-        if self.is_async:
-            return self._run_async(task["payload"], context)
-        with _attempt(context), self.around.enter():
-            arguments, named, told = self._prepare(task["payload"], context)
-            result = self.function(*arguments, **named)
-            return self._await(result, context, told) if inspect.isawaitable(result) else told(result)
-
-    async def _run_async(self, payload: typing.Any, context: Context) -> typing.Any:
-        with _attempt(context):
-            async with self.around.enter_async():
-                arguments, named, told = self._prepare(payload, context)
-                return told(await self.function(*arguments, **named))
-
-    @staticmethod
-    async def _await(result: collections.abc.Awaitable[typing.Any], context: Context, told: _Told) -> typing.Any:
-        """Of a function that is not `async` itself, and returns something to wait for."""
-        with _attempt(context):
-            return told(await result)
-
-    def _prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], _Told]:
+    def prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter]:
         """What the function is called with, and what makes JSON of its result."""
-        names, payload = list(self.parameters), _codec.opened(payload, "payload")
+
+        names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
             given = [self._back(names[0], payload, "payload"), context][:len(names)] if names else []
             if given and isinstance(given[0], list):
                 context._known["batch"] = None, list(payload), list(given[0])
             return given, {}, self._told
         if isinstance(payload, list) and self.gathering:
-            payload = _beside("gathering", "joined")(self.gathering, payload)
+            payload = join_payloads(self.gathering, payload)
         # A schedule says nothing.
         payload = {} if payload is None else payload
         if not isinstance(payload, dict):
-            raise _invalid(f"{self.name}: must be an object of arguments, got {payload!a:.80}")
-        if _RESULTS in payload:
-            payload = _beside("workflows", "filled")(payload, context)
-        defaults = payload.get(_DEFAULTS)
+            raise permanent_failure(f"{self.name}: must be an object of arguments, got {payload!a:.80}")
+        if RESULTS_MEMBER in payload:
+            payload = fill_in_results(payload, context)
+        defaults = payload.get(DEFAULTS_MEMBER)
         if isinstance(defaults, dict):
-            payload = {name: value for name, value in (defaults | payload).items() if name in names or name not in defaults and name != _DEFAULTS}
+            payload = {name: value for name, value in (defaults | payload).items()
+                       if name in names or name not in defaults and name != DEFAULTS_MEMBER}
         if unknown := sorted(set(payload) - set(names)):
-            raise _invalid(f"{self.name}() has no parameter {unknown[0]!r}")
+            raise permanent_failure(f"{self.name}() has no parameter {unknown[0]!r}")
         if missing := [name for name in self.required if name not in payload]:
-            raise _invalid(f"{self.name}({missing[0]}) is missing")
+            raise permanent_failure(f"{self.name}({missing[0]}) is missing")
         values = {name: self._back(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
         if self.gathering in values and isinstance(values[self.gathering], list):
             context._known["batch"] = self.gathering, list(payload[self.gathering]), list(values[self.gathering])
@@ -1426,35 +2011,35 @@ class Definition:
 
     def _back(self, name: str, value: typing.Any, place: str) -> typing.Any:
         try:
-            return self.parameters[name].back(value, place)
-        except _Misfit as error:
-            raise _invalid(error) from None
+            return self.parameters[name].load(value, place)
+        except Mismatch as error:
+            raise permanent_failure(error) from None
 
     def _told(self, result: typing.Any) -> typing.Any:
         try:
             # What a function returns that is to return nothing is no reason to do its work again.
-            return None if self.result.forms == {"null"} else _codec.write(self.name, self.result.out(result, "result"), "result")
-        except _Misfit as error:
-            raise _invalid(error, "invalid_result") from None
-        except _NoJSON as error:
-            raise _invalid(error, "result_not_json") from None
+            return None if self.result.forms == {"null"} else current_codec().write(self.name, self.result.dump(result, "result"), "result")
+        except Mismatch as error:
+            raise permanent_failure(error, "invalid_result") from None
+        except NotJSON as error:
+            raise permanent_failure(error, "result_not_json") from None
 
 
-_Told = collections.abc.Callable[[typing.Any], typing.Any]
-_payload_alone = inspect.signature(lambda payload=None: None)
+ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
+_PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
 
 
-def _invalid(reason: object, type: str = "invalid_payload") -> Failure:
-    return Failure(_codec.told(reason), type=type, retryable=False)
+def permanent_failure(reason: object, type: str = "invalid_payload") -> Failure:
+    return Failure(current_codec().redact(reason), type=type, retryable=False)
 
 
-class _Promise:
+class Placeholder:
     """Stands for a value that a step of a workflow gets when it runs."""
 
     @staticmethod
     def stands_for(argument: typing.Any) -> bool:
-        return isinstance(argument, _Promise) or (
-            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(each, _Promise) for each in argument))
+        return isinstance(argument, Placeholder) or (
+            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(each, Placeholder) for each in argument))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -1480,8 +2065,224 @@ class Call(typing.Generic[R]):
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
 
 
+def _literal_key(key: typing.Any) -> typing.Any:
+    """A computed unique key is data: its braces are escaped, so that a node does not read it as a template."""
+    return key.replace("%", "%25").replace("{", "%7B") if isinstance(key, str) and "{{" in key else key
+
+
+# apus/outbox.py
+
+#: What a node takes.
+MAX_PAYLOAD_BYTES = 1 << 20
+_METADATA_ENTRIES = 16
+#: A relay that stands still for so long loses its turn. One request takes far less.
+_TURN_SECONDS = 60
+
+
 @dataclasses.dataclass(frozen=True)
-class TaskHandle(typing.Generic[R]):
+class _Dialect:
+    """What differs between databases."""
+
+    mark: str
+    id: str
+    key: str
+    moment: str
+    now: str
+    #: Its parameter is a number of seconds.
+    later: str
+    size: str
+
+
+_POSTGRESQL = _Dialect(
+    mark="%s", id="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", key="gen_random_uuid()::text", moment="TIMESTAMPTZ",
+    now="statement_timestamp()", later="statement_timestamp() + %s * interval '1 second'", size="octet_length(task)")
+# Without AUTOINCREMENT an id is used again, and a slow relay would delete a row that it has not sent.
+_SQLITE = _Dialect(
+    mark="?", id="INTEGER PRIMARY KEY AUTOINCREMENT", key="lower(hex(randomblob(16)))", moment="TEXT",
+    now="strftime('%Y-%m-%d %H:%M:%f', 'now')", later="strftime('%Y-%m-%d %H:%M:%f', 'now', ? || ' seconds')", size="length(task)")
+
+
+def _dialect(cursor: typing.Any) -> _Dialect:
+    """By the driver. Cursors of Django are none of sqlite3, and take `%s` for each database."""
+    if not hasattr(cursor, "execute"):
+        raise TypeError(f"the outbox takes a cursor of psycopg, psycopg2, sqlite3 or Django as the first argument, got {cursor!r:.80}")
+    return _SQLITE if any(kind.__module__ == "sqlite3" for kind in cursor.__class__.__mro__) else _POSTGRESQL
+
+
+def _execute(cursor: typing.Any, *statement: typing.Any) -> None:
+    done = cursor.execute(*statement)
+    if inspect.iscoroutine(done):
+        # Nobody would wait for it, and the transaction would commit without its task.
+        done.close()
+        raise TypeError("this cursor is async: use `await FUNCTION.asubmit_in(...)`, or `submit_in` of apus.AsyncClient")
+
+
+def create_outbox(cursor: typing.Any) -> None:
+    """Makes the table, unless it is there. The caller commits."""
+    sql = _SQLITE if getattr(getattr(cursor, "db", None), "vendor", "") == "sqlite" else _dialect(cursor)
+    _execute(cursor, f"""
+        CREATE TABLE IF NOT EXISTS apus_outbox (
+            id {sql.id},
+            key TEXT NOT NULL DEFAULT ({sql.key}),
+            ordering_key TEXT,
+            task TEXT NOT NULL,
+            created_at {sql.moment} NOT NULL DEFAULT ({sql.now}),
+            tries INTEGER NOT NULL DEFAULT 0,
+            rests_until {sql.moment},
+            is_refused BOOLEAN NOT NULL DEFAULT FALSE,
+            problem TEXT)""")
+    _execute(cursor, "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL")
+
+
+# In the transaction of the user
+
+
+def insert_task(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
+    """Writes a row, and returns the idempotency key of its task."""
+    key, statement = _insertion(cursor, body)
+    _execute(cursor, *statement)
+    return key
+
+
+async def insert_task_async(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
+    key, statement = _insertion(cursor, body)
+    done = cursor.execute(*statement)
+    if inspect.isawaitable(done):
+        await done
+    return key
+
+
+def _insertion(cursor: typing.Any, body: dict[str, typing.Any]) -> tuple[str, tuple[str, tuple[str | None, ...]]]:
+    """What can be refused without a node is refused here, while the transaction can still be rolled back."""
+    mark = _dialect(cursor).mark
+    body = current_codec().write_tasks(body)
+    if (size := len(to_json(body["payload"], "payload"))) > MAX_PAYLOAD_BYTES:
+        raise Refused(413, {"status": 413, "detail": f"a payload may have {MAX_PAYLOAD_BYTES} bytes as JSON, this one has {size}"})
+    for name in ("task_type", "ordering_key", "idempotency_key"):
+        if not isinstance(body.get(name), (str, type(None))):
+            raise TypeError(f"{name} must be a text, got {body[name]!r:.80}")
+    body = {name: value for name, value in body.items() if value is not None or name not in ("idempotency_key", "ordering_key")}
+    with submission_headers([body["task_type"]], are_declared=False) as headers:
+        metadata = body.get("metadata") or {}
+        # Under a key of the user, the trace would make each repeat another request.
+        if "traceparent" in headers and "idempotency_key" not in body and len(metadata) < _METADATA_ENTRIES:
+            body["metadata"] = {"traceparent": headers["traceparent"]} | metadata
+    key, ordering_key = f"{uuid.uuid4()}", body.pop("ordering_key", None)
+    statement = f"INSERT INTO apus_outbox (key, ordering_key, task) VALUES ({mark}, {mark}, {mark})"
+    return body.get("idempotency_key", key), (statement, (key, ordering_key, to_json(body).decode()))
+
+
+# In a relay
+
+
+class Row(typing.NamedTuple):
+    id: int
+    key: str
+    ordering_key: str | None
+    task: str
+    tries: int
+
+
+class Setback(typing.NamedTuple):
+    """Why a row stays."""
+
+    problem: str
+    #: In seconds; None: it is refused.
+    rest: float | None
+
+
+class Table:
+    """The table, over a connection that is used for nothing else.
+
+    Relays of PostgreSQL take turns, by a lock that ends with its transaction. That only saves work: relays that send the same rows make
+    the same tasks in the same order. So SQLite needs no such lock, and its writers never wait for a node.
+    """
+
+    def __init__(self, connection: typing.Any) -> None:
+        self.connection = connection
+        self.cursor = connection.cursor()
+        self.sql = _dialect(self.cursor)
+        if self.sql is _SQLITE:
+            connection.isolation_level = "IMMEDIATE"
+        else:
+            # What the function that connects has set is to last.
+            connection.commit()
+            connection.autocommit = False
+
+    def _request(self, *statement: typing.Any) -> list[tuple[typing.Any, ...]]:
+        self.cursor.execute(*statement)
+        return [tuple(row.values() if isinstance(row, dict) else row) for row in self.cursor.fetchall()]
+
+    def take(self, count: int, size: int, but: collections.abc.Collection[str]) -> list[Row] | None:
+        """Begins a turn, which `settle` ends. Returns the oldest rows that are ready; None: it is another relay's turn.
+
+        `size`: in bytes; the row that goes beyond it is the last. `but`: ordering keys that are left out.
+        """
+        sql = self.sql
+        if sql is _POSTGRESQL:
+            # So the rows are read as of after the lock, and no serializable transaction of the user fails by a relay.
+            self.cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            ((is_ours, _),) = self._request(
+                "SELECT pg_try_advisory_xact_lock(x'61707573'::int, 'apus_outbox'::regclass::oid::int), "
+                f"set_config('idle_in_transaction_session_timeout', '{_TURN_SECONDS}s', true)")
+            if not is_ours:
+                return None
+        others = f"AND ordering_key NOT IN ({', '.join([sql.mark] * len(but))})" if but else ""
+        # Always from the first row on: a transaction may commit long after those with greater ids.
+        return [Row(*row) for row in self._request(f"""
+            SELECT id, key, ordering_key, task, tries FROM (
+                SELECT *, sum(size) OVER (ORDER BY id) - size AS size_before FROM (
+                    SELECT id, key, ordering_key, task, tries, {sql.size} AS size FROM apus_outbox
+                    WHERE NOT is_refused AND (rests_until IS NULL OR rests_until <= {sql.now}) AND (ordering_key IS NULL OR ordering_key NOT IN (
+                        SELECT ordering_key FROM apus_outbox WHERE rests_until > {sql.now} AND ordering_key IS NOT NULL) {others})
+                    ORDER BY id LIMIT {count}) AS oldest) AS summed
+            WHERE size_before < {size} ORDER BY id""", tuple(but))]
+
+    def settle(self, ends: dict[int, Setback | None]) -> None:
+        """Ends a turn. `ends`: by the ids of rows; None: its task is accepted."""
+        mark = self.sql.mark
+        if accepted := [f"{id:d}" for id, end in ends.items() if not end]:
+            self.cursor.execute(f"DELETE FROM apus_outbox WHERE id IN ({', '.join(accepted)})")
+        change = f"UPDATE apus_outbox SET tries = tries + 1, problem = {mark}, {{}} WHERE id = {mark}"
+        if refused := [(end.problem, id) for id, end in ends.items() if end and end.rest is None]:
+            self.cursor.executemany(change.format("is_refused = TRUE, rests_until = NULL"), refused)
+        if resting := [(end.problem, end.rest, id) for id, end in ends.items() if end and end.rest is not None]:
+            self.cursor.executemany(change.format(f"rests_until = {self.sql.later}"), resting)
+        self.connection.commit()
+
+    def count(self) -> tuple[int, int]:
+        """Rows that wait, and rows that are refused."""
+        ((rows, refused),) = self._request("SELECT count(*) AS every, count(CASE WHEN is_refused THEN 1 END) AS refused FROM apus_outbox")
+        self.connection.commit()
+        return rows - refused, refused
+
+    def retry(self) -> int:
+        """Makes all rows ready, and returns how many were not."""
+        self.cursor.execute("UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL")
+        count: int = self.cursor.rowcount
+        self.connection.commit()
+        return count
+
+    def create(self) -> None:
+        if self.sql is _POSTGRESQL:
+            # Relays that begin together would both find no table.
+            self.cursor.execute("SELECT pg_advisory_xact_lock(x'61707573'::int, 0)")
+            # Even an index that is there would wait for all open transactions of the user, and hold up later ones.
+            if self._request("SELECT to_regclass('apus_outbox') IS NOT NULL") == [(True,)]:
+                self.connection.commit()
+                return
+        create_outbox(self.cursor)
+        self.connection.commit()
+
+
+# apus/tasks.py
+
+if typing.TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+@dataclasses.dataclass(frozen=True)
+class TaskHandle(TaskReference, typing.Generic[R]):
     """A task that the cluster has. Its nodes are those of `APUS_URL`."""
 
     id: str
@@ -1490,24 +2291,29 @@ class TaskHandle(typing.Generic[R]):
 
     def result(self, timeout: float | None = 60) -> R:
         """Waits for what the function returns; with `timeout=None` for ever. Raises what `Client.result` does."""
-        return self._back(_client().result(self.id, timeout))
+
+        return self._back(default_client().result(self.id, timeout))
 
     async def aresult(self, timeout: float | None = 60) -> R:
-        return self._back(await _client(__getattr__("AsyncClient")).result(self.id, timeout))
+
+        return self._back(await default_client(AsyncClient).result(self.id, timeout))
 
     def _back(self, result: typing.Any) -> R:
-        return typing.cast(R, self.definition.result.back(result, f"the result of {self.definition.name}") if self.definition else result)
+        return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
         """Waits for its end, and returns its status then. Raises `TimeoutError` if it does not end in time."""
-        return str(_client()._ended(self.id, timeout)["status"])
+
+        return str(default_client()._ended(self.id, timeout)["status"])
 
     def status(self) -> str:
-        return str(_client().task(self.id)["status"])
+
+        return str(default_client().task(self.id)["status"])
 
     def cancel(self) -> None:
         """Has it end without a result. If it runs it is told to stop."""
-        _client().cancel(self.id)
+
+        default_client().cancel(self.id)
 
 
 class Task(typing.Generic[P, C, S, R]):
@@ -1527,25 +2333,325 @@ class Task(typing.Generic[P, C, S, R]):
 
     def submit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
         """Has a worker call the function. Returns once the task is safe."""
-        return typing.cast("TaskHandle[R]", _client().submit_call(self.call(*arguments, **named)))
+
+        return typing.cast("TaskHandle[R]", default_client().submit_call(self.call(*arguments, **named)))
 
     async def asubmit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
-        return typing.cast("TaskHandle[R]", await _client(__getattr__("AsyncClient")).submit_call(self.call(*arguments, **named)))
+
+        return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*arguments, **named)))
 
     def submit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
         """Has a worker call the function if the cursor's transaction commits. See `Client.submit_in`."""
-        return str(_beside("outbox", "add")(cursor, self.call(*arguments, **named).body))
+        return str(insert_task(cursor, self.call(*arguments, **named).body))
 
     async def asubmit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
-        return str(await _beside("outbox", "add_async")(cursor, self.call(*arguments, **named).body))
+        return str(await insert_task_async(cursor, self.call(*arguments, **named).body))
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, C, S, R]:
         """The same function, whose submissions say this, too."""
-        return Task(self.definition, self.options | _known(dict(options), Options.__annotations__, f"{self.definition.name}.with_options"))
+        added = check_option_names(dict(options), Options.__annotations__, f"{self.definition.name}.with_options")
+        return Task(self.definition, self.options | added)
 
     def handle(self, id: str) -> TaskHandle[R]:
         """A task that was submitted before, perhaps by another process."""
         return TaskHandle(id, self.definition)
+
+
+# apus/batches.py
+
+#: Nodes take ten times as many, but a batch that is refused in part is told of sooner.
+_BATCH_TASKS = 1000
+
+
+async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
+    handles: list[TaskHandle[R]] = []
+    batch: list[Call[R]] = []
+    size = 0
+    if not isinstance(calls, collections.abc.Iterable):
+        raise TypeError(f"submit_many takes a list of calls, such as [add.call(1), add.call(2)], got {calls!r:.80}")
+    for call in calls:
+        if not isinstance(call, Call):
+            raise TypeError(f"submit_many takes calls, such as add.call(1), got {call!r:.80}")
+        size += call.size
+        if len(batch) == _BATCH_TASKS or batch and size > MAX_BATCH_BYTES:
+            handles += await _submit_batch(client, batch)
+            batch, size = [], call.size
+        batch.append(call)
+    return handles + await _submit_batch(client, batch)
+
+
+async def _submit_batch(client: Operations, calls: list[Call[R]]) -> list[TaskHandle[R]]:
+    """Raises `Refused` for the first one that is refused, and `Unavailable` if some find no room in time."""
+    ids: dict[int, str] = {}
+    left = {index: client._keyed(call.body) for index, call in enumerate(calls)}
+    pauses = backoff_delays(time.monotonic() + client.timeout)
+    while left:
+        with submission_headers(call.definition.name for call in calls) as headers:
+            answer = await client._request("POST", "/api/tasks/batch", list(left.values()), headers=headers, required={"results": list})
+        problem = None
+        for index, told in zip(list(left), answer["results"]):
+            if "id" in told:
+                ids[index] = told["id"]
+                del left[index]
+                continue
+            problem = told["error"]
+            if problem["status"] < 500 and problem["status"] != 429:
+                raise Refused(problem["status"], problem | {"detail": f"{calls[index]!r:.80}: {problem.get('detail')}"})
+        if problem:
+            if (pause := next(pauses, None)) is None:
+                raise Unavailable(problem.get("detail"))
+            await client._sleep(pause)
+    return [TaskHandle(ids[index], call.definition) for index, call in enumerate(calls)]
+
+
+# apus/operations.py
+
+class Operations:
+    """What clients do, whoever waits for the answers: `ask` and `rest` of `nodes` may be `async` or not."""
+
+    def __init__(self, nodes: typing.Any, timeout: float = 30) -> None:
+        self._nodes = nodes
+        self.timeout = timeout
+
+    async def _request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
+        answer = self._nodes.request(method, path, body, timeout=self.timeout, **options)
+        return current_codec().read(await answer if inspect.isawaitable(answer) else answer)
+
+    async def _sleep(self, seconds: float) -> None:
+        rest = self._nodes.sleep(seconds)
+        if inspect.isawaitable(rest):
+            await rest
+
+    def _keyed(self, body: dict[str, typing.Any]) -> dict[str, typing.Any]:
+        """With a key, so that a request can be repeated whose answer is lost. It is encoded once, so each repeat has the same bytes."""
+        body = current_codec().write_tasks(body)
+        if "idempotency_key" in body:
+            return body
+        # As long as the request may be repeated, at least.
+        window = min(max(GENERATED_KEY_SECONDS, 2 * self.timeout), MAX_KEY_SECONDS)
+        return {"idempotency_key": f"{uuid.uuid4()}", "idempotency_window": window} | body
+
+    async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        """Submits a task, and returns its id once it is safe.
+
+        `options` are the fields of `POST /api/tasks`: priority, queue, delay, max_retries ... If an answer is lost the request is
+        repeated under an idempotency key, so there is one task all the same. Nodes forget a key of yours after a day, and one that
+        this function makes after 10 minutes, unless `idempotency_window` says otherwise.
+        """
+        body = self._keyed({"task_type": task_type, "payload": payload} | options_to_json(options))
+        with submission_headers([task_type], are_declared=False) as headers:
+            return str((await self._request("POST", "/api/tasks", body, headers=headers, required={"id": str}))["id"])
+
+    async def submit_many(self, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
+        """Submits calls of functions: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all of them are safe.
+
+        They go in batches, of which no answer can be lost either. Raises `Refused`, which names the first call that the cluster does not
+        take; others may be submitted then.
+        """
+        return await submit_in_batches(self, calls)
+
+    async def submit_call(self, call: Call[R]) -> TaskHandle[R]:
+        """The same of one call."""
+        with submission_headers([call.definition.name]) as headers:
+            answer = await self._request("POST", "/api/tasks", self._keyed(call.body), headers=headers, required={"id": str})
+        return TaskHandle(answer["id"], call.definition)
+
+    async def task(self, id: str, wait: float = 0) -> dict[str, typing.Any]:
+        """All that is known of a task; with `wait`, once it has ended or so many seconds are over."""
+        wait = min(wait, 60)
+        answer = await self._request("GET", f"/api/tasks/{path_segment(id)}?wait={wait:g}", wait=wait, required={"status": str})
+        return typing.cast(dict[str, typing.Any], answer)
+
+    async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
+        """All that is known of a task, once it has ended. Raises `TimeoutError` if it does not in time; None: it may take for ever."""
+        timeout = math.inf if timeout is None else timeout
+        deadline = time.monotonic() + timeout
+        while True:
+            task = await self.task(id, wait=max(0, min(20, deadline - time.monotonic())))
+            if task["status"] in FINAL_STATUSES:
+                return task
+            if time.monotonic() >= deadline:
+                raise TimeoutError(f"task {id} is still {task['status']} after {round(timeout, 2):g} s{await self._reason(id)}")
+
+    async def _reason(self, id: str) -> str:
+        """Why a task has not ended, if a node answers at once."""
+        with contextlib.suppress(Refused, Unavailable):
+            answer = self._nodes.request("GET", f"/api/tasks/{path_segment(id)}/why", timeout=0, required={"detail": str})
+            return f": {(await answer if inspect.isawaitable(answer) else answer)['detail']}"
+        return ""
+
+    async def result(self, id: str, timeout: float | None = 60) -> typing.Any:
+        """Waits for the result of a task; with `timeout=None` for ever.
+
+        Raises `TaskFailed` if it ends without one, `TimeoutError` if it does not end in time, and `Unavailable` if the nodes that keep a
+        large result do not answer.
+        """
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+        while True:
+            task = await self.ended(id, max(0, deadline - time.monotonic()))
+            if task["status"] != "completed":
+                raise TaskFailed(task)
+            size = task.get("result_bytes") or 0
+            if task["result"] is not None or size <= len("null"):
+                return current_codec().require_decoded(task["result"], "result")
+            if not task.get("result_holders"):
+                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"nobody has its result of {size} bytes any more"}})
+            if time.monotonic() >= deadline:
+                raise Unavailable(f"task {id} is completed, and none of {task['result_holders']}, which keep its result, answers")
+            await self._sleep(0.2)
+
+    async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
+        """Everything else that nodes can do: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
+        return await self._request(method, path, current_codec().write_tasks(body, path))
+
+    async def cancel(self, id: str) -> None:
+        """Has a task end without a result. One that runs is told to stop."""
+        await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
+
+    async def complete(self, id: TaskId, result: typing.Any = None) -> bool:
+        """Ends a task of the type `apus.wait` with a result. False: it had ended before, perhaps by this call, if an answer was lost."""
+        return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/complete", {"result": result}))["recorded"])
+
+    async def fail(self, id: TaskId, message: str = "", *, type: str = "rejected") -> bool:
+        """The same with a failure."""
+        return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
+
+    async def signal(self, name: str, value: typing.Any = True, *, ttl: Duration | None = None) -> bool:
+        """Gives a signal its value, for tasks that wait for it now or within `ttl` (a week). False: it had one before, which stays."""
+        query = "" if ttl is None else f"?ttl={math.ceil(option_to_json(ttl))}"
+        return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
+
+    async def upload(
+        self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
+    ) -> str:
+        """Stores some bytes, or the file at a path, where each node can hand them out. Returns their id. `ttl`: for how long (a day)."""
+        if not isinstance(file, (bytes, bytearray, memoryview)):
+            with open(file, "rb") as opened:  # noqa: ASYNC230  It is small.
+                name, file = name or os.path.basename(file), opened.read(MAX_FILE_BYTES + 1)
+        if len(content := RawBody(file)) > MAX_FILE_BYTES:
+            raise Refused(413, {"status": 413, "detail": f"a file may have {MAX_FILE_BYTES} bytes, this one has more"})
+        query = {"name": name, "ttl": None if ttl is None else math.ceil(option_to_json(ttl))}
+        path = "/api/files?" + urllib.parse.urlencode({key: value for key, value in query.items() if value is not None}, quote_via=urllib.parse.quote)
+        guessed, packing = mimetypes.guess_type(name or "")
+        headers = {"Content-Type": content_type or (None if packing else guessed) or "application/octet-stream"}
+        return str((await self._request("POST", path.rstrip("?"), content, headers=headers, wait=FILE_TRANSFER_SECONDS, required={"id": str}))["id"])
+
+    async def download(self, id: str) -> bytes:
+        """What `upload` has stored."""
+        return bytes(await self._request("GET", f"/api/files/{path_segment(id)}", wait=FILE_TRANSFER_SECONDS, required=RAW_RESPONSE))
+
+    async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
+        """See `Workflow.submit`."""
+        return await workflow._send(self)
+
+    async def retry(self, id: TaskId, payloads: collections.abc.Mapping[str, typing.Any] | None = None, /, **more: typing.Any) -> None:
+        """Runs again what has not completed, of a workflow or of a task, and with other payloads if need be.
+
+        Those of a workflow's steps go by their refs: `client.retry(order, pay=13)`. That of a task is `payload=13`. A call may stand for each.
+        """
+
+        await retry_with_payloads(self, option_to_json(id), {**(payloads or {}), **more})
+
+
+# apus/chunks.py
+
+class ChunkDefinition(Definition):
+    """A function that gets a list of payloads, and returns a list of as many results. An exception in it is how one of the tasks has failed."""
+
+    @functools.cached_property
+    def parameters(self) -> dict[str, Serializer]:
+        """How an element of its list travels."""
+        names = list(self.signature.parameters)
+        if len(names) != 1:
+            raise TypeError(f"{self.name}: a function that gets a chunk of tasks has one parameter, which is a list")
+        place = f"{self.name}({names[0]})"
+        return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), place), place)}
+
+    @functools.cached_property
+    def result(self) -> Serializer:
+        """How an element of what it returns travels."""
+        place, kind = f"the result of {self.name}", self.hints.get("return", typing.Any)
+        return SerializerFactory().of(kind if kind is type(None) else _element_type(kind, place), place)
+
+    def check(self) -> None:
+        if not 1 <= (self.chunk or 0) <= 1000:
+            raise ValueError(f"{self.name}: a chunk has 1 to 1000 tasks, got {self.chunk}")
+        super().check()
+
+    def prepare(self, payloads: list[typing.Any], context: Context) -> tuple[
+        collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter,
+    ]:
+        (name,) = self.parameters
+        rows: list[typing.Any] = []
+        results: list[typing.Any] = []
+        for payload in payloads:
+            try:
+                rows.append(self._back(name, current_codec().decoded(payload, "payload"), f"{self.name}({name})"))
+                results.append(None)
+            except Failure as error:
+                results.append(error)
+        if not rows:
+            # One failure ends them all. None is to fail for good that another worker can decode.
+            raise max(results, key=operator.attrgetter("retryable"))
+
+        def told(given: typing.Any) -> list[typing.Any]:
+            if given is not None and (not isinstance(given, (list, tuple)) or len(given) != len(rows)):
+                raise permanent_failure(f"the result must be a list of {len(rows)}, as many as the function got, got {given!a:.80}", "invalid_result")
+            left = iter(given or [None] * len(rows))
+            return [result or self._told_of_one(next(left)) for result in results]
+
+        return [rows], {}, told
+
+    def _told_of_one(self, result: typing.Any) -> typing.Any:
+        try:
+            return result if isinstance(result, BaseException) else self._told(result)
+        except Failure as error:
+            return error
+
+
+def _element_type(kind: typing.Any, place: str) -> typing.Any:
+    """Of a list; without the failures that may be in it."""
+    if kind is typing.Any:
+        return kind
+    if typing.get_origin(kind) not in (list, collections.abc.Sequence):
+        raise TypeError(f"{place}: must be a list, as the function gets a chunk of tasks")
+    element = typing.get_args(kind)[0]
+    if typing.get_origin(element) not in (typing.Union, types.UnionType):
+        return element
+    return functools.reduce(operator.or_, [choice for choice in typing.get_args(element) if choice is not Failure])
+
+
+# apus/registry.py
+
+if typing.TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+if typing.TYPE_CHECKING:
+
+    class _ByArguments(typing.Protocol):
+        @typing.overload
+        def __call__(self, function: collections.abc.Callable[P, Async[R]], /) -> Task[P, Async[R], P, R]: ...
+        @typing.overload
+        def __call__(self, function: collections.abc.Callable[P, R], /) -> Task[P, R, P, R]: ...
+
+    class _ByPayload(typing.Protocol):
+        @typing.overload
+        def __call__(self, function: collections.abc.Callable[P, Async[R]], /) -> Task[P, Async[R], ..., R]: ...
+        @typing.overload
+        def __call__(self, function: collections.abc.Callable[P, R], /) -> Task[P, R, ..., R]: ...
+
+    class _ByChunk(typing.Protocol):
+        @typing.overload
+        def __call__(self, function: collections.abc.Callable[[list[A]], None], /) -> Task[[list[A]], None, [A], None]: ...
+        @typing.overload
+        def __call__(
+            self, function: collections.abc.Callable[[list[A]], Async[collections.abc.Sequence[R | Failure]]], /,
+        ) -> Task[[list[A]], Async[collections.abc.Sequence[R | Failure]], [A], R]: ...
+        @typing.overload
+        def __call__(
+            self, function: collections.abc.Callable[[list[A]], collections.abc.Sequence[R | Failure]], /,
+        ) -> Task[[list[A]], collections.abc.Sequence[R | Failure], [A], R]: ...
 
 
 class Registry:
@@ -1556,14 +2662,14 @@ class Registry:
         self.definitions: dict[str, Definition] = {}
         self.handlers: dict[str, Handler] = {}
         #: What a function with arguments cannot have as its type.
-        self.taken = _OF_NODES
-        self._around = _Hooks()
-        self._lifespan = _Hooks()
+        self.taken = BUILTIN_TASK_TYPES
+        self._around = Hooks()
+        self._lifespan = Hooks()
         #: What typed calls ask in place of the nodes of `APUS_URL`: it has `ask` and `rest`, as `_Nodes` do.
         self.nodes: typing.Any = None
 
     @typing.overload
-    def task(self, name: collections.abc.Callable[P, _Async[R]], /) -> Task[P, _Async[R], P, R]: ...
+    def task(self, name: collections.abc.Callable[P, Async[R]], /) -> Task[P, Async[R], P, R]: ...
     @typing.overload
     def task(self, name: collections.abc.Callable[P, R], /) -> Task[P, R, P, R]: ...
     @typing.overload
@@ -1594,7 +2700,7 @@ class Registry:
         return lambda function: self._add(function, name, chunk, dict(policy))
 
     def _add(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Handler:
-        _known(policy, Policy.__annotations__, name or getattr(function, "__name__", "@apus.task"))
+        check_option_names(policy, Policy.__annotations__, name or getattr(function, "__name__", "@apus.task"))
         if name and "task_type" in policy:
             raise TypeError(f"{name}: its type is named twice, by the text in front and by task_type={policy['task_type']!r}")
         type_name = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
@@ -1604,26 +2710,26 @@ class Registry:
         if limits and "queue" in policy:
             raise TypeError(f"{type_name}: say {' and '.join(limits)} of the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
         if limits:
-            policy["queue"] = _beside("policy", "Queue")(type_name.lower(), **limits)
+            policy["queue"] = Queue(type_name.lower(), **limits)
         own = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
-        own["within"] = _option(own.get("within", 1))
+        own["within"] = option_to_json(own.get("within", 1))
         for key, kind in (("former", str), ("final", type)):
             value = own.get(key, ())
             own[key] = (value,) if isinstance(value, kind) else tuple(value)
         if wrong := [error for error in own["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
             raise TypeError(f"{type_name}: final has exceptions that no retry can help, such as (ValueError,), got {wrong[0]!r:.80}")
-        definition = (Definition if chunk is None else _beside("chunks", "Chunks"))(
+        definition = (Definition if chunk is None else ChunkDefinition)(
             type_name, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **own)
         definition.check()
         served_types = (type_name, *definition.former)
         for served in served_types:
             cure = f"rename the function, or name its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{served}\")"
             if served in self.taken and not definition.has_payload:
-                raise ValueError(f"nodes run tasks of type {served!r} themselves, so {_place_of(function)} would not get them: {cure}")
+                raise ValueError(f"nodes run tasks of type {served!r} themselves, so {_qualified_name(function)} would not get them: {cure}")
             known = self.handlers.get(served)
-            if known and not _is_again(known, function):
-                raise ValueError(f"there is a handler for {served!r} already: {_place_of(known)}, and now {_place_of(function)}: {cure}")
-        if not (known := self.handlers.get(type_name)) or not _is_of_program(known, function):
+            if known and not _is_redefinition(known, function):
+                raise ValueError(f"there is a handler for {served!r} already: {_qualified_name(known)}, and now {_qualified_name(function)}: {cure}")
+        if not (known := self.handlers.get(type_name)) or not is_main_module_copy(known, function):
             self.definitions.update(dict.fromkeys(served_types, definition))
             self.handlers.update(dict.fromkeys(served_types, function))
         if isinstance(function, types.FunctionType):
@@ -1648,20 +2754,13 @@ class Registry:
         return known
 
 
-def _place_of(function: Handler) -> str:
+def _qualified_name(function: Handler) -> str:
     return f"{function.__module__}.{function.__qualname__}" if isinstance(function, types.FunctionType) else f"{function!r}"
 
 
-def _is_of_program(known: Handler, function: Handler) -> bool:
-    """Whether `function` is one of the program that was started, whose module somebody imports by its name: the first one stays."""
-    one, other = (getattr(each, "__code__", None) for each in (known, function))
-    return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
-                and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))
-
-
-def _is_again(known: Handler, function: Handler) -> bool:
+def _is_redefinition(known: Handler, function: Handler) -> bool:
     """The same line of a module that is loaded again, or typed anew where there are no files."""
-    if _is_of_program(known, function):
+    if is_main_module_copy(known, function):
         return True
     one, other = (getattr(each, "__code__", None) for each in (known, function))
     if not one or not other or known.__qualname__ != function.__qualname__ or known.__module__ != function.__module__:
@@ -1669,559 +2768,23 @@ def _is_again(known: Handler, function: Handler) -> bool:
     return (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno) or not hasattr(sys.modules.get("__main__"), "__file__")
 
 
-# Nodes
+default_registry = Registry()
+task = default_registry.task
+around = default_registry.around
+lifespan = default_registry.lifespan
 
 
-class _Herald(_Owned):
-    """Says how far attempts are, in a thread of its own that begins with the first word: the latest of each, at most once a second."""
+# apus/client.py
 
-    def __init__(self, nodes: _Nodes) -> None:
-        self.nodes = nodes
-        self.is_over = False
-        super().__init__()
-
-    def _renew(self) -> None:
-        self.news: dict[str, dict[str, typing.Any]] = {}
-        self.change = threading.Condition()
-        self.has_begun = False
-
-    def end(self) -> None:
-        with self.change:
-            self.is_over = True
-            self.change.notify()
-
-    def tell(self, lease: str, news: dict[str, typing.Any]) -> None:
-        _forks.notice()
-        with self.change:
-            self.news.setdefault(lease, {}).update(news)
-            self.change.notify()
-            if not self.has_begun:
-                self.has_begun = True
-                threading.Thread(target=self.run, name="apus-herald", daemon=True).start()
-
-    def run(self) -> None:
-        while not self.is_over:
-            with self.change:
-                self.change.wait_for(lambda: self.news or self.is_over)
-                news, self.news = self.news, {}
-            for lease, latest in news.items():
-                try:
-                    self.nodes.once("POST", f"/api/leases/{lease}/progress", _json(latest), timeout=5)
-                except (Refused, Unavailable) as error:
-                    log.debug("nobody hears how far an attempt is: %s", error)
-            time.sleep(1)
-
-
-class _Address(typing.NamedTuple):
-    """Of a node, or of a proxy before it."""
-
-    host: str
-    port: int
-    #: Below which the proxy has the node.
-    path: str
-    is_secure: bool
-    #: `Host`, and who asks: the login of a proxy, which then has to add a token itself, or else the token.
-    headers: dict[str, str]
-
-    @classmethod
-    def of(cls, url: str, token: str = "") -> _Address:
-        parts = urllib.parse.urlsplit(url if "//" in url else f"http://{url}")
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is no address of a node: expected one such as http://127.0.0.1:8000")
-        is_secure = parts.scheme == "https"
-        login = f"{urllib.parse.unquote(parts.username or '')}:{urllib.parse.unquote(parts.password or '')}"
-        headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if parts.username else {}
-        if token:
-            headers.setdefault("Authorization", f"Bearer {token}")
-        host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname.encode("idna").decode()
-        usual = 443 if is_secure else 80
-        headers["Host"] = host if parts.port in (None, usual) else f"{host}:{parts.port}"
-        return cls(parts.hostname, parts.port or usual, parts.path.rstrip("/"), is_secure, headers)
-
-    @property
-    def name(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
-
-
-@functools.cache
-def _tls() -> ssl.SSLContext:
-    """Believes whom the system does, or `SSL_CERT_FILE`."""
-    return ssl.create_default_context()
-
-
-class _Answer(typing.NamedTuple):
-    status: int
-    retry_after: str | None
-    body: bytes
-    #: Its connection takes no further request.
-    is_last: bool
-
-
-class _Reader:
-    """Reads one answer in HTTP/1.1 from what a connection brings, for threads and for event loops.
-
-    With `http.client` a request takes twice the processor time, and leaves in two packets.
-    """
-
-    STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
-    #: Of a head, or of the line before a chunk.
-    HEAD_BYTES = 1 << 16
-
-    def __init__(self, method: str) -> None:
-        self.method = method
-        self.received = bytearray()
-        self.has_ended = False
-        self.steps = self.answer()
-
-    def take(self, data: bytes) -> _Answer | None:
-        """No data: the connection has ended. None: there is more to come. Raises `ConnectionError` if there will be no answer."""
-        self.received += data
-        self.has_ended = not data
-        try:
-            next(self.steps)
-        except StopIteration as end:
-            return typing.cast(_Answer, end.value)
-        if not data:
-            raise ConnectionResetError("it has closed the connection")
-        return None
-
-    def answer(self) -> collections.abc.Generator[None, None, _Answer]:
-        status = 100
-        while status < 200:
-            first, *lines = (yield from self.until(b"\r\n\r\n")).split(b"\r\n")
-            if not (found := self.STATUS.match(first)):
-                raise ConnectionError(f"its answer is no HTTP: {first[:80]!r}")
-            status, is_old = int(found[2]), found[1] == b"0"
-        told = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
-        connection = told.get(b"connection", b"").lower()
-        is_last = b"close" in connection or is_old and b"keep-alive" not in connection
-        if self.method == "HEAD" or status in (204, 304):
-            body = b""
-        elif b"chunked" in told.get(b"transfer-encoding", b"").lower():
-            body = yield from self.chunks()
-        elif b"content-length" in told:
-            body = yield from self.exactly(self.length(told[b"content-length"], 10))
-        else:
-            while not self.has_ended:
-                yield
-            body, is_last = bytes(self.received), True
-        return _Answer(status, told.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.received))
-
-    def chunks(self) -> collections.abc.Generator[None, None, bytes]:
-        chunks = []
-        while size := self.length((yield from self.until(b"\r\n")).partition(b";")[0].strip(), 16):
-            chunks.append((yield from self.exactly(size + 2))[:-2])
-        while (yield from self.until(b"\r\n")):
-            pass
-        return b"".join(chunks)
-
-    def until(self, end: bytes) -> collections.abc.Generator[None, None, bytes]:
-        while (place := self.received.find(end, 0, self.HEAD_BYTES)) < 0:
-            if len(self.received) >= self.HEAD_BYTES:
-                raise ConnectionError(f"its answer is no HTTP: {bytes(self.received[:80])!r}")
-            yield
-        text = bytes(self.received[:place])
-        del self.received[:place + len(end)]
-        return text
-
-    def exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
-        while len(self.received) < count:
-            yield
-        text = bytes(memoryview(self.received)[:count])
-        del self.received[:count]
-        return text
-
-    @staticmethod
-    def length(text: bytes, base: int) -> int:
-        with contextlib.suppress(ValueError):
-            if text.isalnum():
-                return int(text, base)
-        raise ConnectionError(f"its answer has no length: {text[:80]!r}")
-
-
-class _Connection:
-    """To one node, for one thread."""
-
-    def __init__(self, address: _Address) -> None:
-        self.address = address
-        self.sock: socket.socket | None = None
-        self.timeout: float | None = None
-        self.is_cut = False
-
-    def connect(self) -> socket.socket:
-        failure = OSError("it has no address")
-        for family, kind, protocol, _, address in socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM):
-            with _forks.lock:
-                self.sock = socket.socket(family, kind, protocol)
-                _forks.sockets.add(self.sock)
-            try:
-                self.sock.settimeout(self.timeout)
-                if self.is_cut:
-                    raise ConnectionAbortedError("it is not wanted any more")
-                self.sock.connect(address)
-                self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if self.address.is_secure:
-                    with _forks.lock:
-                        secure = self.sock = _tls().wrap_socket(self.sock, server_hostname=self.address.host, do_handshake_on_connect=False)
-                        _forks.sockets.add(secure)
-                    secure.do_handshake()
-                return self.sock
-            except OSError as error:
-                self.close()
-                failure = error
-        raise failure
-
-    def ask(self, method: str, request: bytes) -> _Answer:
-        opened = self.sock or self.connect()
-        opened.sendall(request)
-        reader = _Reader(method)
-        while (answer := reader.take(opened.recv(1 << 16))) is None:
-            pass
-        if answer.is_last:
-            self.close()
-        return answer
-
-    def close(self) -> None:
-        opened, self.sock = self.sock, None
-        if opened:
-            opened.close()
-
-    def cut(self) -> None:
-        """Has whoever waits for it go on at once. From any thread, and from signal handlers."""
-        self.is_cut = True
-        if opened := self.sock:
-            with contextlib.suppress(OSError):
-                # One with TLS would forget its keys while another thread still reads.
-                socket.socket.shutdown(opened, socket.SHUT_RDWR)
-
-
-class _Content(bytes):
-    """A body that is sent as it is."""
-
-
-#: What a request wants whose answer is no JSON.
-_CONTENT: dict[str, type] = {}
-
-
-def _body(body: typing.Any) -> bytes | None:
-    return body if body is None or isinstance(body, _Content) else _json(body)
-
-
-class _Addresses(_Owned):
-    """Of nodes, of which one is asked at a time: the next one when it fails."""
-
-    def __init__(self, urls: collections.abc.Sequence[str], token: str | None = None) -> None:
-        urls = urls or [url for url in re.split(r"[,\s]+", os.environ.get("APUS_URL", "")) if url]
-        if not urls:
-            raise ValueError("name at least one node, such as http://127.0.0.1:8000, here or in the environment variable APUS_URL")
-        # Files of secrets mostly end with a line end.
-        token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
-        if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
-            raise ValueError("the token (APUS_TOKEN) is none: expected one word that begins with apus_, as `apus token add` prints it")
-        self.addresses = [_Address.of(url, token) for url in urls]
-        #: Whether the log has said that none answers. Several desks may ask them.
-        self.are_missed = False
-        super().__init__()
-
-    def _renew(self) -> None:
-        self.current = random.randrange(len(self.addresses))
-
-    def fail(self, failed: int) -> None:
-        """The node did not answer: the next one is asked, by everybody."""
-        if self.current == failed:
-            self.current = (failed + 1) % len(self.addresses)
-
-    def read(self, node: int, status: int, retry_after: str | None, text: bytes, wants: dict[str, type] | None) -> typing.Any:
-        """What an answer says. `wants`: the members that it has to have.
-
-        Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help. What no node says is the
-        latter, such as the page of a proxy whose node restarts.
-        """
-        if wants is _CONTENT and status == 200:
-            return text
-        try:
-            answer = json.loads(text or b"null")
-            is_json = True
-        except (ValueError, RecursionError):
-            answer, is_json = None, False
-        members = answer if isinstance(answer, dict) else {}
-        if status < 300 and is_json and all(isinstance(members.get(member), kind) for member, kind in (wants or {}).items()):
-            return answer
-        said = f"{self.addresses[node].name}: status {status}, " + (f"{text[:200].decode(errors='replace')!r}" if text else "and nothing else")
-        if 400 <= status < 500 and not (status in (408, 409, 421, 429) and retry_after) and (members or status == 413):
-            raise Refused(status, members or {"status": status, "detail": said})
-        self.fail(node)
-        raise Unavailable(members.get("detail", said) if status >= 300 else said)
-
-
-def _pauses(deadline: float) -> collections.abc.Iterator[float]:
-    """How long to rest before each next try, until the deadline."""
-    pause = 0.05
-    while time.monotonic() + pause <= deadline:
-        yield pause * random.uniform(0.5, 1)
-        pause = min(1, pause * 2)
-
-
-def _quoted(text: str) -> str:
-    """A text in a header, by RFC 9651."""
-    if text.isascii() and text.isprintable():
-        return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
-    return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in _text(text).encode()) + '"'
-
-
-def _literal_key(key: typing.Any) -> typing.Any:
-    """A computed unique key is data: its braces are escaped, so that a node does not read it as a template."""
-    return key.replace("%", "%25").replace("{", "%7B") if isinstance(key, str) and "{{" in key else key
-
-
-def _segment(name: typing.Any) -> str:
-    """An id or a name as one part of a path. It may come from a stranger, as from the URL of a page."""
-    text = f"{_option(name)}"
-    # A proxy may undo the escapes, and then follows the dots to another route.
-    if not text or {".", ".."} & set(text.split("/")):
-        raise Refused(404, {"status": 404, "detail": f"{text!r} can be no name and no id"})
-    return urllib.parse.quote(text, safe="")
-
-
-def _head(address: _Address, method: str, path: str, headers: dict[str, str]) -> bytes:
-    """A request up to the length of its body."""
-    target = urllib.parse.quote(address.path + path, safe=string.punctuation)
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
-    for line in lines:
-        if "\r" in line or "\n" in line:
-            raise ValueError(f"a line of a request must not have a line break: {line!r}")
-    return "\r\n".join(lines).encode()
-
-
-def _request(address: _Address, method: str, path: str, body: bytes | None, headers: dict[str, str] | None) -> bytes:
-    head = _head(address, method, path, ({"Content-Type": "application/json"} if body else {}) | (headers or {}))
-    return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body or b""), body or b"")
-
-
-class _Nodes(_Addresses):
-    """Connections to whichever node answers, one for each thread."""
-
-    def _renew(self) -> None:
-        super()._renew()
-        self.local = threading.local()
-
-    def connection(self, timeout: float) -> _Connection:
-        _forks.notice()
-        address = self.addresses[self.current]
-        held: _Connection | None = getattr(self.local, "held", None)
-        if held is None or held.address != address:
-            self.drop()
-            held = self.local.held = _Connection(address)
-        if held.sock and held.timeout != timeout:
-            held.sock.settimeout(timeout)
-        held.timeout = timeout
-        return held
-
-    def drop(self) -> None:
-        held: _Connection | None = getattr(self.local, "held", None)
-        if held:
-            held.close()
-        self.local.held = None
-
-    def fail(self, failed: int) -> None:
-        self.drop()
-        super().fail(failed)
-
-    def once(
-        self, method: str, path: str, body: bytes | None, timeout: float, *, wants: dict[str, type] | None = None,
-        headers: dict[str, str] | None = None,
-    ) -> typing.Any:
-        """Asks one node. `read` has what it raises."""
-        node = self.current
-        address = self.addresses[node]
-        try:
-            answer = self.connection(timeout).ask(method, _request(address, method, path, body, headers))
-        except OSError as error:
-            self.fail(node)
-            raise Unavailable(f"{address.name}: {error or type(error).__name__}") from error
-        except BaseException:
-            # Nobody may get the answer that is still to come.
-            self.drop()
-            raise
-        return self.read(node, answer.status, answer.retry_after, answer.body, wants)
-
-    def ask(
-        self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, wants: dict[str, type] | None = None,
-        headers: dict[str, str] | None = None,
-    ) -> typing.Any:
-        """Asks one node after the other until one answers, or `timeout` is over."""
-        data = _body(body)
-        deadline = time.monotonic() + timeout
-        pauses = _pauses(deadline)
-        while True:
-            try:
-                return self.once(method, path, data, max(1, min(10, deadline - time.monotonic())) + wait, wants=wants, headers=headers)
-            except Unavailable:
-                if (pause := next(pauses, None)) is None:
-                    raise
-            self.rest(pause)
-
-    @staticmethod
-    def rest(seconds: float) -> None:
-        time.sleep(seconds)
-
-
-# Clients
-
-
-class _Steps:
-    """What clients do, whoever waits for the answers: `ask` and `rest` of `nodes` may be `async` or not."""
-
-    def __init__(self, nodes: typing.Any, timeout: float = 30) -> None:
-        self._nodes = nodes
-        self.timeout = timeout
-
-    async def _ask(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
-        answer = self._nodes.ask(method, path, body, timeout=self.timeout, **options)
-        return _codec.read(await answer if inspect.isawaitable(answer) else answer)
-
-    async def _rest(self, seconds: float) -> None:
-        rest = self._nodes.rest(seconds)
-        if inspect.isawaitable(rest):
-            await rest
-
-    def _keyed(self, body: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """With a key, so that a request can be repeated whose answer is lost. It is encoded once, so each repeat has the same bytes."""
-        body = _codec.write_tasks(body)
-        if "idempotency_key" in body:
-            return body
-        # As long as the request may be repeated, at least.
-        window = min(max(_KEY_WINDOW, 2 * self.timeout), _LONGEST_KEY_WINDOW)
-        return {"idempotency_key": f"{uuid.uuid4()}", "idempotency_window": window} | body
-
-    async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        """Submits a task, and returns its id once it is safe.
-
-        `options` are the fields of `POST /api/tasks`: priority, queue, delay, max_retries ... If an answer is lost the request is
-        repeated under an idempotency key, so there is one task all the same. Nodes forget a key of yours after a day, and one that
-        this function makes after 10 minutes, unless `idempotency_window` says otherwise.
-        """
-        body = self._keyed({"task_type": task_type, "payload": payload} | _options(options))
-        with _submitting([task_type], are_declared=False) as headers:
-            return str((await self._ask("POST", "/api/tasks", body, headers=headers, wants={"id": str}))["id"])
-
-    async def submit_many(self, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
-        """Submits calls of functions: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all of them are safe.
-
-        They go in batches, of which no answer can be lost either. Raises `Refused`, which names the first call that the cluster does not
-        take; others may be submitted then.
-        """
-        return typing.cast("list[TaskHandle[R]]", await _beside("batches", "submit_many")(self, calls))
-
-    async def submit_call(self, call: Call[R]) -> TaskHandle[R]:
-        """The same of one call."""
-        with _submitting([call.definition.name]) as headers:
-            answer = await self._ask("POST", "/api/tasks", self._keyed(call.body), headers=headers, wants={"id": str})
-        return TaskHandle(answer["id"], call.definition)
-
-    async def task(self, id: str, wait: float = 0) -> dict[str, typing.Any]:
-        """All that is known of a task; with `wait`, once it has ended or so many seconds are over."""
-        wait = min(wait, 60)
-        answer = await self._ask("GET", f"/api/tasks/{_segment(id)}?wait={wait:g}", wait=wait, wants={"status": str})
-        return typing.cast(dict[str, typing.Any], answer)
-
-    async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
-        """All that is known of a task, once it has ended. Raises `TimeoutError` if it does not in time; None: it may take for ever."""
-        timeout = math.inf if timeout is None else timeout
-        deadline = time.monotonic() + timeout
-        while True:
-            task = await self.task(id, wait=max(0, min(20, deadline - time.monotonic())))
-            if task["status"] in _ENDS:
-                return task
-            if time.monotonic() >= deadline:
-                raise TimeoutError(f"task {id} is still {task['status']} after {round(timeout, 2):g} s{await self._reason(id)}")
-
-    async def _reason(self, id: str) -> str:
-        """Why a task has not ended, if a node answers at once."""
-        with contextlib.suppress(Refused, Unavailable):
-            answer = self._nodes.ask("GET", f"/api/tasks/{_segment(id)}/why", timeout=0, wants={"detail": str})
-            return f": {(await answer if inspect.isawaitable(answer) else answer)['detail']}"
-        return ""
-
-    async def result(self, id: str, timeout: float | None = 60) -> typing.Any:
-        """Waits for the result of a task; with `timeout=None` for ever.
-
-        Raises `TaskFailed` if it ends without one, `TimeoutError` if it does not end in time, and `Unavailable` if the nodes that keep a
-        large result do not answer.
-        """
-        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        while True:
-            task = await self.ended(id, max(0, deadline - time.monotonic()))
-            if task["status"] != "completed":
-                raise TaskFailed(task)
-            size = task.get("result_bytes") or 0
-            if task["result"] is not None or size <= len("null"):
-                return _codec.whole(task["result"], "result")
-            if not task.get("result_holders"):
-                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"nobody has its result of {size} bytes any more"}})
-            if time.monotonic() >= deadline:
-                raise Unavailable(f"task {id} is completed, and none of {task['result_holders']}, which keep its result, answers")
-            await self._rest(0.2)
-
-    async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
-        """Everything else that nodes can do: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
-        return await self._ask(method, path, _codec.write_tasks(body, path))
-
-    async def cancel(self, id: str) -> None:
-        """Has a task end without a result. One that runs is told to stop."""
-        await self._ask("DELETE", f"/api/tasks/{_segment(id)}")
-
-    async def complete(self, id: _Id, result: typing.Any = None) -> bool:
-        """Ends a task of the type `apus.wait` with a result. False: it had ended before, perhaps by this call, if an answer was lost."""
-        return bool((await self.call("POST", f"/api/tasks/{_segment(id)}/complete", {"result": result}))["recorded"])
-
-    async def fail(self, id: _Id, message: str = "", *, type: str = "rejected") -> bool:
-        """The same with a failure."""
-        return bool((await self.call("POST", f"/api/tasks/{_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
-
-    async def signal(self, name: str, value: typing.Any = True, *, ttl: _Duration | None = None) -> bool:
-        """Gives a signal its value, for tasks that wait for it now or within `ttl` (a week). False: it had one before, which stays."""
-        query = "" if ttl is None else f"?ttl={math.ceil(_option(ttl))}"
-        return bool((await self.call("POST", f"/api/signals/{_segment(name)}{query}", value))["recorded"])
-
-    async def upload(
-        self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: _Duration | None = None,
-    ) -> str:
-        """Stores some bytes, or the file at a path, where each node can hand them out. Returns their id. `ttl`: for how long (a day)."""
-        if not isinstance(file, (bytes, bytearray, memoryview)):
-            with open(file, "rb") as opened:  # noqa: ASYNC230  It is small.
-                name, file = name or os.path.basename(file), opened.read(_FILE_BYTES + 1)
-        if len(content := _Content(file)) > _FILE_BYTES:
-            raise Refused(413, {"status": 413, "detail": f"a file may have {_FILE_BYTES} bytes, this one has more"})
-        query = {"name": name, "ttl": None if ttl is None else math.ceil(_option(ttl))}
-        path = "/api/files?" + urllib.parse.urlencode({key: value for key, value in query.items() if value is not None}, quote_via=urllib.parse.quote)
-        guessed, packing = mimetypes.guess_type(name or "")
-        headers = {"Content-Type": content_type or (None if packing else guessed) or "application/octet-stream"}
-        return str((await self._ask("POST", path.rstrip("?"), content, headers=headers, wait=_FILE_PATIENCE, wants={"id": str}))["id"])
-
-    async def download(self, id: str) -> bytes:
-        """What `upload` has stored."""
-        return bytes(await self._ask("GET", f"/api/files/{_segment(id)}", wait=_FILE_PATIENCE, wants=_CONTENT))
-
-    async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
-        """See `Workflow.submit`."""
-        return await workflow._send(self)
-
-    async def retry(self, id: _Id, payloads: collections.abc.Mapping[str, typing.Any] | None = None, /, **more: typing.Any) -> None:
-        """Runs again what has not completed, of a workflow or of a task, and with other payloads if need be.
-
-        Those of a workflow's steps go by their refs: `client.retry(order, pay=13)`. That of a task is `payload=13`. A call may stand for each.
-        """
-        await _beside("workflows", "retry")(self, _option(id), {**(payloads or {}), **more})
-
-
-def _waiting(steps: collections.abc.Callable[typing.Concatenate[_Steps, P], _Async[A]]) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
+def blocking(
+    steps: collections.abc.Callable[typing.Concatenate[Operations, P], Async[A]],
+) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
     """The same in the thread that asks: over `_Nodes` no step ever waits for a loop."""
 
     @functools.wraps(steps)
     def run(self: Client, /, *arguments: P.args, **named: P.kwargs) -> A:
         try:
-            steps(self._steps, *arguments, **named).send(None)
+            steps(self._operations, *arguments, **named).send(None)
         except StopIteration as end:
             return typing.cast(A, end.value)
         raise RuntimeError("it waits for an event loop")
@@ -2236,49 +2799,49 @@ class Client:
     """
 
     def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
-        self._steps = _Steps(_Nodes(nodes, token), timeout)
+        self._operations = Operations(Transport(nodes, token), timeout)
 
     @classmethod
     def _over(cls, nodes: typing.Any) -> Client:
         made = cls.__new__(cls)
-        made._steps = _Steps(nodes)
+        made._operations = Operations(nodes)
         return made
 
     @property
     def timeout(self) -> float:
         """For how long nodes are asked until one answers, in seconds."""
-        return self._steps.timeout
+        return self._operations.timeout
 
     @timeout.setter
     def timeout(self, seconds: float) -> None:
-        self._steps.timeout = seconds
+        self._operations.timeout = seconds
 
-    submit = _waiting(_Steps.submit)
-    submit_many = _waiting(_Steps.submit_many)
-    submit_call = _waiting(_Steps.submit_call)
-    task = _waiting(_Steps.task)
-    result = _waiting(_Steps.result)
-    call = _waiting(_Steps.call)
-    cancel = _waiting(_Steps.cancel)
-    complete = _waiting(_Steps.complete)
-    fail = _waiting(_Steps.fail)
-    signal = _waiting(_Steps.signal)
-    upload = _waiting(_Steps.upload)
-    download = _waiting(_Steps.download)
-    submit_workflow = _waiting(_Steps.submit_workflow)
-    retry = _waiting(_Steps.retry)
-    _ended = _waiting(_Steps.ended)
+    submit = blocking(Operations.submit)
+    submit_many = blocking(Operations.submit_many)
+    submit_call = blocking(Operations.submit_call)
+    task = blocking(Operations.task)
+    result = blocking(Operations.result)
+    call = blocking(Operations.call)
+    cancel = blocking(Operations.cancel)
+    complete = blocking(Operations.complete)
+    fail = blocking(Operations.fail)
+    signal = blocking(Operations.signal)
+    upload = blocking(Operations.upload)
+    download = blocking(Operations.download)
+    submit_workflow = blocking(Operations.submit_workflow)
+    retry = blocking(Operations.retry)
+    _ended = blocking(Operations.ended)
 
     def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
         """Submits a task if the transaction of a cursor commits, and else not. Returns the task's idempotency key.
 
         No node is asked: the task is a row of the table `apus_outbox`, until a `Relay` has sent it.
         """
-        return str(_beside("outbox", "add")(cursor, {"task_type": task_type, "payload": payload} | _options(options)))
+        return str(insert_task(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     def backup(self, path: str | os.PathLike[str], *, only_settings: bool = False) -> dict[str, typing.Any]:
         """Writes settings, keys, tasks and workflows to a file, which gets its name when it is whole. Returns its last line: the counts."""
-        return dict(_beside("backups", "backup")(self._steps._nodes, self.timeout, path, only_settings))
+        return dict(write_backup(self._operations._nodes, self.timeout, path, only_settings))
 
     def restore(
         self, path: str | os.PathLike[str], *, paused: bool = False, keep_settings: bool = False, foreign: bool = False,
@@ -2288,80 +2851,427 @@ class Client:
         A task that ended after its line was written runs again. Raises `ValueError`, and changes nothing, if the file is not whole.
         """
         flags = {"paused": paused, "keep_settings": keep_settings, "foreign": foreign}
-        return dict(_beside("backups", "restore")(self._steps._nodes, self.timeout, path, **flags))
+        return dict(restore_backup(self._operations._nodes, self.timeout, path, **flags))
 
 
 @functools.cache
-def _made(kind: typing.Any, urls: str, token: str) -> typing.Any:
+def _cached_client(kind: typing.Any, urls: str, token: str) -> typing.Any:
     """One for each value of `APUS_URL` and `APUS_TOKEN`."""
     return kind()
 
 
-def _client(kind: typing.Any = Client) -> typing.Any:
+def default_client(kind: typing.Any = Client) -> typing.Any:
     """That of typed calls."""
-    if _default.nodes is not None:
-        return kind._over(_default.nodes)
-    return _made(kind, os.environ.get("APUS_URL", ""), os.environ.get("APUS_TOKEN", ""))
+    if default_registry.nodes is not None:
+        return kind._over(default_registry.nodes)
+    return _cached_client(kind, os.environ.get("APUS_URL", ""), os.environ.get("APUS_TOKEN", ""))
 
 
 def submit_many(calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
     """See `Client.submit_many`; `AsyncClient` has it, too."""
-    return typing.cast("list[TaskHandle[R]]", _client().submit_many(calls))
+    return typing.cast("list[TaskHandle[R]]", default_client().submit_many(calls))
 
 
-# Where handlers run
+# apus/transport/streams.py
+
+async def _closing(idle: list[tuple[Address, asyncio.StreamReader, asyncio.StreamWriter]]) -> collections.abc.AsyncIterator[None]:
+    """Closes connections when their loop ends: it ends its generators then."""
+    try:
+        yield
+    finally:
+        for _, _, writer in idle:
+            writer.close()
 
 
-class _Thread(threading.Thread):
-    """Runs handlers. No end of a process waits for it, since a handler may hang; but for threads that handlers make, unless they say otherwise."""
+class AsyncTransport(NodeList):
+    """The same on event loops, each of which has connections of its own. No thread waits for an answer."""
 
-    def __init__(self, work: collections.abc.Callable[[], None], name: str) -> None:
-        self.has_begun = False
-        super().__init__(target=work, name=name, daemon=True)
+    def _reset(self) -> None:
+        super()._reset()
+        self.idle: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[typing.Any, typing.Any]] = weakref.WeakKeyDictionary()
 
-    @property
-    def daemon(self) -> bool:
-        """Read when it begins, and then by threads that it makes: they are what it is."""
-        return not self.has_begun
+    async def exchange(self, address: Address, method: str, request: bytes) -> Response:
+        loop = asyncio.get_running_loop()
+        if loop not in self.idle:
+            idle: list[tuple[Address, asyncio.StreamReader, asyncio.StreamWriter]] = []
+            self.idle[loop] = idle, _closing(idle)
+            await anext(self.idle[loop][1])
+        idle = self.idle[loop][0]
+        held = next((held for held in idle if held[0] == address and not held[1].at_eof()), None)
+        if held:
+            idle.remove(held)
+            _, reader, writer = held
+        else:
+            reader, writer = await asyncio.open_connection(address.host, address.port, ssl=tls_context() if address.is_secure else None)
+            opened = getattr(writer.get_extra_info("socket"), "_sock", None)
+            if opened:
+                fork_guard.sockets.add(opened)
+        answer = None
+        try:
+            writer.write(request)
+            reading = ResponseParser(method)
+            while (answer := reading.take(await reader.read(1 << 16))) is None:
+                pass
+            return answer
+        finally:
+            if answer and not answer.is_last:
+                idle.append((address, reader, writer))
+            else:
+                writer.close()
 
-    @daemon.setter
-    def daemon(self, _: bool) -> None:
-        raise RuntimeError("cannot set daemon status of active thread")
+    async def request_once(
+        self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+        headers: dict[str, str] | None = None,
+    ) -> typing.Any:
+        fork_guard.check()
+        node = self.current
+        address = self.addresses[node]
+        request = build_request(address, method, path, body, headers)
+        try:
+            answer = await asyncio.wait_for(self.exchange(address, method, request), timeout)
+        except (OSError, asyncio.TimeoutError) as error:
+            self.fail(node)
+            raise Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from error
+        return self.read(node, answer.status, answer.retry_after, answer.body, required)
 
-    def run(self) -> None:
-        self.has_begun = True
-        super().run()
+    async def request(
+        self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, required: dict[str, type] | None = None,
+        headers: dict[str, str] | None = None,
+    ) -> typing.Any:
+        data = encode_body(body)
+        deadline = time.monotonic() + timeout
+        pauses = backoff_delays(deadline)
+        while True:
+            try:
+                return await self.request_once(
+                    method, path, data, max(1, min(10, deadline - time.monotonic())) + wait, required=required, headers=headers)
+            except Unavailable:
+                if (pause := next(pauses, None)) is None:
+                    raise
+            await self.sleep(pause)
+
+    @staticmethod
+    async def sleep(seconds: float) -> None:
+        await asyncio.sleep(seconds)
 
 
-class _Threads:
-    """Threads for handlers, which are used again: functions keep things in `threading.local`."""
+# apus/async_client.py
 
-    def __init__(self) -> None:
-        self.jobs: queue.SimpleQueue[collections.abc.Callable[[], None] | None] = queue.SimpleQueue()
-        self.idle = threading.Semaphore(0)
-        self.count = 0
+class AsyncClient(Operations):
+    """Submits tasks, and gets their results, on event loops. It has the functions of `Client`, which says more of each."""
 
-    def begin(self, job: collections.abc.Callable[[], None]) -> None:
-        self.jobs.put(job)
-        if not self.idle.acquire(blocking=False):
-            _Thread(self.work, f"apus-handler_{self.count}").start()
-            self.count += 1
+    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+        super().__init__(AsyncTransport(nodes, token), timeout)
 
-    def work(self) -> None:
-        while job := self.jobs.get():
-            job()
-            del job
-            self.idle.release()
+    @classmethod
+    def _over(cls, nodes: typing.Any) -> AsyncClient:
+        made = cls.__new__(cls)
+        Operations.__init__(made, nodes)
+        return made
 
-    def end(self) -> None:
-        for _ in range(self.count):
-            self.jobs.put(None)
+    async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        return str(await insert_task_async(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
+
+    async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
+        """In a thread, since files make it wait."""
+        return await asyncio.to_thread(self._in_thread().backup, path, **options)
+
+    async def restore(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
+        """In a thread, too."""
+        return await asyncio.to_thread(self._in_thread().restore, path, **options)
+
+    def _in_thread(self) -> Client:
+        client = Client._over(self._nodes)
+        client.timeout = self.timeout
+        return client
 
 
-class _Loop(threading.Thread):
+# apus/loops.py
+
+_FIRST_SAVE_SECONDS = 0.5
+_SAVE_INTERVAL_SECONDS = 0.05
+
+
+@typing.overload
+def resume(rows: collections.abc.AsyncIterable[A], sums: dict[str, typing.Any] | None = None) -> collections.abc.AsyncIterator[A]: ...
+@typing.overload
+def resume(rows: collections.abc.Iterable[A], sums: dict[str, typing.Any] | None = None) -> collections.abc.Iterator[A]: ...
+
+
+def resume(rows: typing.Any, sums: dict[str, typing.Any] | None = None) -> typing.Any:
+    """The rows, which come in the same order each time. The next attempt goes on where this one was: a second back at most.
+
+    A variable of the function begins anew with each attempt. What the loop adds up belongs into `sums`: a dict that is kept together with
+    the row, and is JSON of at most some 4000 bytes.
+
+    A function may have several such loops, one after the other. They need the checkpoint: `save` is for functions without them. When the
+    worker is to end the loop does, too, and its task goes on elsewhere.
+    """
+    context = active_context.get()
+    # Where no task runs, all share one.
+    context = context if context.id else dataclasses.replace(context, _sums=[], _loop=[], _known={})
+    place = _LoopPosition(context, {} if sums is None else sums)
+    return _resume_async(rows, place) if hasattr(rows, "__aiter__") else _resume(rows, place)
+
+
+def _resume(rows: collections.abc.Iterable[A], place: _LoopPosition) -> collections.abc.Iterator[A]:
+    with place:
+        for row in rows if place.is_open else ():
+            if place.is_new():
+                yield row
+                place.leave()
+
+
+async def _resume_async(rows: collections.abc.AsyncIterable[A], place: _LoopPosition) -> collections.abc.AsyncIterator[A]:
+    with place:
+        if place.is_open:
+            async for row in rows:
+                if place.is_new():
+                    yield row
+                    place.leave()
+
+
+class _LoopPosition:
+    """How far a loop of `resume` is. The checkpoint has the number of the loop, of its rows that are done, and the sums of all loops so far."""
+
+    def __init__(self, context: Context, sums: dict[str, typing.Any]) -> None:
+        self.context = context
+        self.sums = sums
+        self.row = 0
+
+    def __enter__(self) -> _LoopPosition:
+        """When its first row is asked for."""
+        context = self.context
+        if context._loop:
+            raise RuntimeError("apus.resume stands inside another one: only one of them can go on where it was")
+        context._loop.append(True)
+        self.loop = len(context._sums)
+        context._sums.append(self.sums)
+        saved: dict[str, typing.Any] = context.checkpoint if isinstance(context.checkpoint, dict) else {}
+        loop, done = saved.get("resume") or (0, 0)
+        #: An earlier attempt has ended the loops before the one that it was in.
+        self.is_open = self.loop >= loop
+        self.done = done if self.loop == loop else 0
+        if kept := saved.get("sums", [])[self.loop:self.loop + 1]:
+            self.sums.clear()
+            self.sums.update(kept[0])
+        # What ends at once is not worth a request.
+        self.due = time.monotonic() + _FIRST_SAVE_SECONDS
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.context._loop.clear()
+
+    def is_new(self) -> bool:
+        self.row += 1
+        return self.row > self.done
+
+    def leave(self) -> None:
+        """A row is done."""
+        self.done = self.row
+        self.context._known["place"] = self
+        if self.context.is_stopping:
+            with contextlib.suppress(Unavailable):
+                self.context._save(self.checkpoint())
+            raise Stopped("shutdown")
+        self.context.check()
+        if self.context._lease and time.monotonic() > self.due:
+            self.due = time.monotonic() + _SAVE_INTERVAL_SECONDS
+            self.context._lease.keep(self.context._written(self.checkpoint()))
+
+    def checkpoint(self) -> dict[str, typing.Any]:
+        """A copy: the loop goes on while it is told."""
+        checkpoint: dict[str, typing.Any] = {"resume": [self.loop, self.done]}
+        if any(self.context._sums):
+            checkpoint["sums"] = self.context._sums
+        text = to_json(checkpoint, "sums")
+        if len(text) > MAX_CHECKPOINT_BYTES:
+            raise ValueError(f"the sums of apus.resume have {len(text)} bytes as JSON; a checkpoint may have {MAX_CHECKPOINT_BYTES}")
+        copy: dict[str, typing.Any] = json.loads(text)
+        return copy
+
+
+# apus/attempts.py
+
+def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Context) -> typing.Any:
+    """Returns the result as JSON, or an awaitable of it. `task` is as in the response of `POST /api/leases`.
+
+    For a chunk, the payload and the result are lists, and an exception in the result is the failure of one task.
+    """
+    current_codec().decode_context(context)
+    if definition.is_async:
+        return run_async_attempt(definition, task["payload"], context)
+    with attempt_scope(context), definition.around.enter():
+        arguments, named, write_result = definition.prepare(task["payload"], context)
+        result = definition.function(*arguments, **named)
+        return await_result(result, context, write_result) if inspect.isawaitable(result) else write_result(result)
+
+
+async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
+    with attempt_scope(context):
+        async with definition.around.enter_async():
+            arguments, named, write_result = definition.prepare(payload, context)
+            return write_result(await definition.function(*arguments, **named))
+
+
+async def await_result(result: collections.abc.Awaitable[typing.Any], context: Context, write_result: ResultWriter) -> typing.Any:
+    """For a plain function that returns an awaitable, such as an `async` one behind a decorator."""
+    with attempt_scope(context):
+        return write_result(await result)
+
+
+# apus/worker/exiting.py
+
+def exit_now(code: int, *, at_exit_until: float | None = None) -> None:
+    """Ends the process, whatever its threads do. What was printed comes out, unless nobody reads it.
+
+    `at_exit_until`: how long functions of `atexit` may take; None: they are left out.
+    """
+
+    def tidy() -> None:
+        if at_exit_until:
+            getattr(atexit, "_run_exitfuncs")()  # noqa: B009
+        for stream in (sys.stdout, sys.stderr):
+            with contextlib.suppress(Exception):
+                stream.flush()
+
+    with contextlib.suppress(RuntimeError):
+        tidying = threading.Thread(target=tidy, daemon=True)
+        tidying.start()
+        tidying.join(max(0.5, (at_exit_until or 0) - time.monotonic()))
+    os._exit(code)
+
+
+def exit_by(moment: float, code: int, *, is_hanging: bool) -> None:
+    """Once the program has ended, Python waits for all threads and pools: only until `moment`, and not at all if some are known to hang."""
+    has_ended = threading.Event()
+
+    def wait() -> None:
+        has_ended.wait()
+        if not is_hanging:
+            time.sleep(max(0.5, moment - time.monotonic()))
+        exit_now(code or int(hasattr(sys, "last_type")), at_exit_until=moment)
+
+    threading.Thread(target=wait, name="apus-end", daemon=True).start()
+    # Where `concurrent.futures` waits for its threads, too. What is in `atexit` comes later.
+    getattr(threading, "_register_atexit")(has_ended.set)  # noqa: B009
+
+
+# apus/worker/timing.py
+
+#: How often a worker looks at its handlers. What is to take long is counted in these: a process that stood still is no reason to complain.
+TICK_SECONDS = 0.25
+#: How long a handler may hold up the loop that all `async` ones share.
+BLOCKED_LOOP_SECONDS = 1
+#: How long a handler may go on after its attempt is over.
+STUCK_HANDLER_SECONDS = 10
+#: From the end of `stop_seconds` to the end of the process: for what is still to be told, and for what is to be done at exit.
+EXIT_SECONDS = 2
+DRAINING_MESSAGE = "the worker takes no more tasks, and ends within %g s; again to end at once"
+#: For how long a program that is to end at once tells a node of it.
+FINAL_REQUEST_SECONDS = 0.5
+#: The exit code of a worker whose slots all hang: start it again (EX_TEMPFAIL).
+EXIT_ALL_STUCK = 75
+
+
+# apus/worker/tracebacks.py
+
+def user_traceback(trace: types.TracebackType | None) -> types.TracebackType | None:
+    """What is of the function and below it, and not of this library."""
+    found, step = trace, trace
+    while step:
+        if step.tb_frame.f_code in _CALLERS:
+            found = step.tb_next
+        step = step.tb_next
+    return found or trace
+
+
+_CALLERS = [caller.__code__ for caller in (run_attempt, run_async_attempt, await_result)]
+
+
+def format_error(error: BaseException, app: str) -> str:
+    """An exception as nodes read it: its text, its place, an empty line, its trace.
+
+        card expired [KeyError: 'valid_until']
+          at shop/pay.py:88 in charge, shop 42
+
+    The first two lines have less than the 1024 bytes that the events of a task keep.
+    """
+    head, origin = one_line(error, 300), _root_cause(error)
+    if origin is not error:
+        head = f"{head} [{one_line(f'{type(origin).__name__}: {safe_text(origin)}', 200).removesuffix(':')}]".lstrip()
+    # A group is raised where its members are awaited, which says little.
+    if place := (group_members(error) and _error_location(origin)) or _error_location(error):
+        head += f"\n  at {place}" + (f", {one_line(app, 128)}" if app.strip() else "")
+    return f"{head}\n\n{truncate_middle(_format_traceback(error), MAX_ERROR_BYTES - len(head.encode()) - 2)}"
+
+
+def group_members(error: BaseException) -> tuple[BaseException, ...]:
+    """Of a group of exceptions. Python 3.10 has its class only from other packages."""
+    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
+
+
+def _root_cause(error: BaseException) -> BaseException:
+    """The first exception of a chain. In a group the chain goes on with its first member."""
+    seen = {id(error)}
+    while True:
+        context = None if error.__suppress_context__ else error.__context__
+        earlier = next((one for one in (*group_members(error)[:1], error.__cause__, context) if one is not None), None)
+        if earlier is None or id(earlier) in seen:
+            return error
+        error = earlier
+        seen.add(id(error))
+
+
+def _is_library(file: str) -> bool:
+    """Whether the file is in the package, or is the single file `apus.py`."""
+    own = user_traceback.__code__.co_filename
+    return file == own or file.startswith(own.removesuffix(f"{os.sep}worker{os.sep}tracebacks.py") + os.sep)
+
+
+def _error_location(error: BaseException) -> str:
+    """The last frame of the user's own code. If all of it is installed, that is the package of the first frame."""
+    frames = [(frame, line) for frame, line in traceback.walk_tb(user_traceback(error.__traceback__)) if not _is_library(frame.f_code.co_filename)]
+    if not frames:
+        return ""
+
+    def package(frame: types.FrameType) -> str:
+        return str(frame.f_globals.get("__package__") or "").partition(".")[0]
+
+    def is_installed(file: str) -> bool:
+        return file.startswith(("<", os.path.dirname(contextlib.__file__) + os.sep)) or f"-packages{os.sep}" in file
+
+    own = [one for one in frames if not is_installed(one[0].f_code.co_filename)]
+    frame, line = (own or [one for one in frames if package(one[0]) == package(frames[0][0])])[-1]
+    # Above a package, folders differ between machines and deploys.
+    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1:])
+    return f"{one_line(file, 128)}:{line or 0} in {one_line(frame.f_code.co_name, 128)}"
+
+
+def _format_traceback(error: BaseException) -> str:
+    """As Python prints it, but without the frames of this library."""
+    whole = traceback.TracebackException(type(error), error, user_traceback(error.__traceback__), compact=True)
+    rest = [whole]
+    while rest:
+        one = rest.pop()
+        one.stack[:] = [frame for frame in one.stack if not _is_library(frame.filename)]
+        rest += [other for other in (one.__cause__, one.__context__, *(getattr(one, "exceptions", None) or ())) if other is not None]
+    # A long text of an exception would leave no room for the frames before it.
+    return "".join(truncate_middle(safe_text(part), MAX_ERROR_BYTES // 3) for part in whole.format())
+
+
+def format_thread_stack(thread: int | None) -> str:
+    """What a thread does at the moment."""
+    frame = sys._current_frames().get(thread or 0)
+    return "".join(traceback.format_stack(frame)) if frame else "(the thread has ended)"
+
+
+# apus/worker/handler_loops.py
+
+class HandlerLoop(threading.Thread):
     """An event loop for `async` handlers, with what `lifespan` says around them. Raises what that does."""
 
-    def __init__(self, lifespan: _Hooks) -> None:
+    def __init__(self, lifespan: Hooks) -> None:
         super().__init__(name="apus-loop", daemon=True)
         self.lifespan = lifespan
         self.is_blocked = False
@@ -2380,7 +3290,7 @@ class _Loop(threading.Thread):
         try:
             # It ends what handlers have left, too.
             asyncio.run(self.live())
-        except BaseException as error:
+        except BaseException as error:  # noqa: BLE001  The constructor raises it.
             self.made.put(error)
             log.exception("an event loop has ended")
 
@@ -2390,7 +3300,7 @@ class _Loop(threading.Thread):
             self.made.put(asyncio.get_running_loop())
             await self.over.wait()
             if left := list(self.interrupted):
-                await asyncio.wait(left, timeout=_LAST_SECONDS / 8)
+                await asyncio.wait(left, timeout=EXIT_SECONDS / 8)
 
     def end(self) -> None:
         with contextlib.suppress(RuntimeError):
@@ -2402,22 +3312,22 @@ class _Loop(threading.Thread):
         if self.silence == 1:
             with contextlib.suppress(RuntimeError):
                 self.loop.call_soon_threadsafe(self.answer)
-        elif self.silence == 1 + _LOOP_PATIENCE / _LOOK:
+        elif self.silence == 1 + BLOCKED_LOOP_SECONDS / TICK_SECONDS:
             self.is_blocked = True
             running = asyncio.current_task(self.loop)
             log.error(
                 "%s holds up all async handlers: what blocks belongs into `asyncio.to_thread`, or into a handler without `async`. "
-                "Later ones begin on another loop\n%s", running.get_name() if running else "a callback", _stack(self.ident))
+                "Later ones begin on another loop\n%s", running.get_name() if running else "a callback", format_thread_stack(self.ident))
 
     def answer(self) -> None:
         self.silence = 0
         self.is_blocked = False
 
 
-class _Turn:
+class _LoopCall:
     """Of a handler on a loop: one that it has not begun goes to another loop."""
 
-    def __init__(self, result: collections.abc.Awaitable[typing.Any], running: _Running, loop: _Loop) -> None:
+    def __init__(self, result: collections.abc.Awaitable[typing.Any], running: Running, loop: HandlerLoop) -> None:
         self.loop = loop
         self.result = result
         self.running = running
@@ -2451,30 +3361,30 @@ class _Turn:
 
     def has_begun(self) -> bool:
         """Waits for a while. False: it never will."""
-        return any(self.begun.wait(_LOOK) for _ in range(int(_LOOP_PATIENCE / _LOOK))) or not self.claim.acquire(blocking=False)
+        return any(self.begun.wait(TICK_SECONDS) for _ in range(int(BLOCKED_LOOP_SECONDS / TICK_SECONDS))) or not self.claim.acquire(blocking=False)
 
 
-class _Loops:
+class HandlerLoops:
     """One loop for all `async` handlers of a worker, so that they can share connections; and further ones while it is blocked."""
 
-    def __init__(self, lifespan: _Hooks) -> None:
+    def __init__(self, lifespan: Hooks) -> None:
         self.lifespan = lifespan
         self.lock = threading.Lock()
-        self.all: list[_Loop] = []
+        self.all: list[HandlerLoop] = []
 
-    def free(self) -> _Loop:
+    def free(self) -> HandlerLoop:
         with self.lock:
             found = next((loop for loop in self.all if loop.is_alive() and not loop.is_blocked), None)
             if not found:
-                found = _Loop(self.lifespan)
+                found = HandlerLoop(self.lifespan)
                 self.all.append(found)
             return found
 
-    def run(self, result: collections.abc.Awaitable[typing.Any], running: _Running) -> typing.Any:
+    def run(self, result: collections.abc.Awaitable[typing.Any], running: Running) -> typing.Any:
         """Waits for what a handler has returned."""
         while True:
             loop = self.free()
-            turn = _Turn(result, running, loop)
+            turn = _LoopCall(result, running, loop)
             future = asyncio.run_coroutine_threadsafe(turn.take(), loop.loop)
             if turn.has_begun():
                 running.loop, running.cancel = loop, future.cancel
@@ -2500,68 +3410,82 @@ class _Loops:
             loop.join(max(0, end - time.monotonic()))
 
 
-def _stack(thread: int | None) -> str:
-    """What a thread does at the moment."""
-    frame = sys._current_frames().get(thread or 0)
-    return "".join(traceback.format_stack(frame)) if frame else "(the thread has ended)"
+async def awaited(result: collections.abc.Awaitable[typing.Any]) -> typing.Any:
+    return await result
 
 
-# Workers
+# apus/worker/handler_threads.py
 
+class HandlerThread(threading.Thread):
+    """Runs handlers. No end of a process waits for it, since a handler may hang; but for threads that handlers make, unless they say otherwise."""
 
-@dataclasses.dataclass(eq=False)
-class _Desk:
-    """Asks for tasks, which have slots of their own. To the cluster it is a worker. A function with `chunk` has one for itself."""
-
-    #: Follows the name of the process.
-    suffix: str
-    slots: int
-    chunk: Definition | None = None
-    has_asked: bool = False
-    #: Its request, while it waits for an answer.
-    waiting: _Connection | None = None
-    is_woken: bool = False
-
-    def begin(self, worker: Worker, threads: _Threads, lease: str, task: dict[str, typing.Any], running: _Running) -> None:
-        threads.begin(lambda: worker._run({lease: running}, task, running))
-
-    def wake(self) -> None:
-        self.is_woken = True
-        if waiting := self.waiting:
-            waiting.cut()
-
-
-@dataclasses.dataclass(eq=False)
-class _Running:
-    """A task that takes a slot, until its outcome is known to somebody."""
-
-    context: Context
-    desk: _Desk
-    #: When its attempt is over, though the handler may go on.
-    over_at: float
-    #: Others have it by now.
-    is_lost: bool = False
-    has_ended: bool = False
-    #: Its function gets a `Context`.
-    has_context: bool = False
-    thread: int | None = None
-    #: Both of a handler that is `async`.
-    loop: _Loop | None = None
-    cancel: collections.abc.Callable[[], bool] | None = None
-    #: Ends it on its loop, where its `finally` still runs.
-    interrupt: collections.abc.Callable[[], typing.Any] | None = None
-    #: How often it was still there after the end of its attempt.
-    overdue: int = 0
-    #: What runs all tasks of its chunk.
-    chunk: _Running | None = None
+    def __init__(self, work: collections.abc.Callable[[], None], name: str) -> None:
+        self.has_begun = False
+        super().__init__(target=work, name=name, daemon=True)
 
     @property
-    def name(self) -> str:
-        return f"the handler of {self.context.task_type!r} ({f'task {self.context.id}' if self.context.id else 'a chunk'})"
+    def daemon(self) -> bool:
+        """Read when it begins, and then by threads that it makes: they are what it is."""
+        return not self.has_begun
+
+    @daemon.setter
+    def daemon(self, _: bool) -> None:
+        raise RuntimeError("cannot set daemon status of active thread")
+
+    def run(self) -> None:
+        self.has_begun = True
+        super().run()
+
+
+class HandlerThreads:
+    """Threads for handlers, which are used again: functions keep things in `threading.local`."""
+
+    def __init__(self) -> None:
+        self.jobs: queue.SimpleQueue[collections.abc.Callable[[], None] | None] = queue.SimpleQueue()
+        self.idle = threading.Semaphore(0)
+        self.count = 0
+
+    def begin(self, job: collections.abc.Callable[[], None]) -> None:
+        self.jobs.put(job)
+        if not self.idle.acquire(blocking=False):
+            HandlerThread(self.work, f"apus-handler_{self.count}").start()
+            self.count += 1
+
+    def work(self) -> None:
+        while job := self.jobs.get():
+            job()
+            del job
+            self.idle.release()
+
+    def end(self) -> None:
+        for _ in range(self.count):
+            self.jobs.put(None)
+
+
+# apus/worker/outcomes.py
+
+def error_document(
+    type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None,
+) -> dict[str, typing.Any]:
+    """A failure in a form that each node takes. How a failure is told never decides what becomes of its task."""
+    failure = {
+        "type": safe_text(type or "failure").encode()[:MAX_NAME_BYTES].decode(errors="ignore"),
+        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable),
+    }
+    if retry_after is not None:
+        try:
+            rest = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
+        except (TypeError, ValueError, OverflowError):
+            rest = math.nan
+        if math.isnan(rest):
+            log.warning("retry_after is no number of seconds: %r. The task is tried again as its own policy says", retry_after)
+        else:
+            failure["retry_after"] = min(max(rest, 0), MAX_RETRY_AFTER_SECONDS)
+    return failure
 
 
 @dataclasses.dataclass(frozen=True)
-class _Outcome:
+class Outcome:
     """How an attempt has ended, as the cluster is told."""
 
     lease: str
@@ -2577,147 +3501,135 @@ class _Outcome:
         return b'{"lease":"' + self.lease.encode() + b'",' + self.end + b"}"
 
     @staticmethod
-    def released(lease: str) -> _Outcome:
-        return _Outcome(lease, b'"release":true')
+    def released(lease: str) -> Outcome:
+        return Outcome(lease, b'"release":true')
 
     @staticmethod
-    def failed(lease: str, failure: dict[str, typing.Any], *, is_refusal: bool = False) -> _Outcome:
-        return _Outcome(lease, b'"error":' + _json(failure), is_retryable=failure["retryable"], is_refusal=is_refusal)
+    def failed(lease: str, failure: dict[str, typing.Any], *, is_refusal: bool = False) -> Outcome:
+        return Outcome(lease, b'"error":' + to_json(failure), is_retryable=failure["retryable"], is_refusal=is_refusal)
 
     @staticmethod
-    def returned(lease: str, result: typing.Any) -> _Outcome:
+    def returned(lease: str, result: typing.Any) -> Outcome:
         try:
-            text = _json(result, "result")
-        except _NoJSON as error:
-            return _Outcome.failed(lease, _failure("result_not_json", error, retryable=False))
-        if len(text) > _RESULT_BYTES:
-            message = f"the result has {len(text)} bytes, more than the {_RESULT_BYTES} that are kept"
-            return _Outcome.failed(lease, _failure("result_too_large", message, retryable=False))
-        return _Outcome(lease, b'"result":' + text)
+            text = to_json(result, "result")
+        except NotJSON as error:
+            return Outcome.failed(lease, error_document("result_not_json", error, retryable=False))
+        if len(text) > MAX_RESULT_BYTES:
+            message = f"the result has {len(text)} bytes, more than the {MAX_RESULT_BYTES} that are kept"
+            return Outcome.failed(lease, error_document("result_too_large", message, retryable=False))
+        return Outcome(lease, b'"result":' + text)
 
     @staticmethod
-    def raised(lease: str, error: BaseException, final: tuple[type[BaseException], ...] = (), app: str = "") -> _Outcome:
+    def raised(lease: str, error: BaseException, final: tuple[type[BaseException], ...] = (), app: str = "") -> Outcome:
         """`final`: what no retry can help, as the definition of the function says. `app`: the version of the code."""
         if isinstance(error, Stopped):
-            return _Outcome.released(lease)
+            return Outcome.released(lease)
         if isinstance(error, Later):
-            return _Outcome(lease, b'"wait":' + _json(error._wait))
+            return Outcome(lease, b'"wait":' + to_json(error._wait))
         name = type(error).__name__
         if not getattr(error, "_apus_is_told", False):
             # One exception may end a whole chunk.
             with contextlib.suppress(Exception):
                 setattr(error, "_apus_is_told", True)  # noqa: B010
-            log.warning("an attempt of task %s has failed", lease.partition(".")[0], exc_info=error.with_traceback(_own(error.__traceback__)))
+            log.warning("an attempt of task %s has failed", lease.partition(".")[0],
+                        exc_info=error.with_traceback(user_traceback(error.__traceback__)))
         try:
-            if isinstance(error, _Renamed):
-                failure = _failure(error.type, _report(error.__cause__ or error, app))
+            if isinstance(error, RenamedFailure):
+                failure = error_document(error.type, format_error(error.__cause__ or error, app))
             elif isinstance(error, Failure):
-                failure = _failure(error.type, error, error.retryable, error.retry_after)
+                failure = error_document(error.type, error, error.retryable, error.retry_after)
             else:
-                failure = _failure(name, _report(error, app), not isinstance(error, final))
+                failure = error_document(name, format_error(error, app), not isinstance(error, final))
         except Exception as another:  # noqa: BLE001  An exception of a user may have faults of its own.
-            failure = _failure(name, f"{name}, which cannot be shown: {_text(another)}")
-        return _Outcome.failed(lease, failure)
+            failure = error_document(name, f"{name}, which cannot be shown: {safe_text(another)}")
+        return Outcome.failed(lease, failure)
 
-    def refused(self, refusal: Refused) -> _Outcome:
+    def refused(self, refusal: Refused) -> Outcome:
         """The task has to end all the same."""
-        return _Outcome.failed(self.lease, _failure("result_refused", refusal, self.is_retryable), is_refusal=True)
+        return Outcome.failed(self.lease, error_document("result_refused", refusal, self.is_retryable), is_refusal=True)
 
 
-def _own(trace: types.TracebackType | None) -> types.TracebackType | None:
-    """What is of the function and below it, and not of this library."""
-    found, step = trace, trace
-    while step:
-        if step.tb_frame.f_code in _CALLERS:
-            found = step.tb_next
-        step = step.tb_next
-    return found or trace
+# apus/worker/threaded.py
+
+@dataclasses.dataclass(eq=False)
+class ThreadDesk:
+    """Asks for tasks, which have slots of their own. To the cluster it is a worker. A function with `chunk` has one for itself."""
+
+    #: Follows the name of the process.
+    suffix: str
+    slots: int
+    chunk: Definition | None = None
+    has_asked: bool = False
+    #: Its request, while it waits for an answer.
+    waiting: Connection | None = None
+    is_woken: bool = False
+
+    def begin(self, worker: Worker, threads: HandlerThreads, lease: str, task: dict[str, typing.Any], running: Running) -> None:
+        threads.begin(lambda: worker._run({lease: running}, task, running))
+
+    def wake(self) -> None:
+        self.is_woken = True
+        if waiting := self.waiting:
+            waiting.cut()
 
 
-_CALLERS = [caller.__code__ for caller in (Definition.run, Definition._run_async, Definition._await)]
+@dataclasses.dataclass(eq=False)
+class Running:
+    """A task that takes a slot, until its outcome is known to somebody."""
+
+    context: Context
+    desk: ThreadDesk
+    #: When its attempt is over, though the handler may go on.
+    over_at: float
+    #: Others have it by now.
+    is_lost: bool = False
+    has_ended: bool = False
+    #: Its function gets a `Context`.
+    has_context: bool = False
+    thread: int | None = None
+    #: Both of a handler that is `async`.
+    loop: HandlerLoop | None = None
+    cancel: collections.abc.Callable[[], bool] | None = None
+    #: Ends it on its loop, where its `finally` still runs.
+    interrupt: collections.abc.Callable[[], typing.Any] | None = None
+    #: How often it was still there after the end of its attempt.
+    overdue: int = 0
+    #: What runs all tasks of its chunk.
+    chunk: Running | None = None
+
+    @property
+    def name(self) -> str:
+        return f"the handler of {self.context.task_type!r} ({f'task {self.context.id}' if self.context.id else 'a chunk'})"
 
 
-class _Renamed(Failure):
-    """Tells the exception that it was raised from, under another type."""
+@dataclasses.dataclass(eq=False)
+class ThreadChunkDesk(ThreadDesk):
+    """Gathers tasks until there are enough, or the first one has waited for long enough."""
+
+    gathered: dict[str, tuple[dict[str, typing.Any], Running]] = dataclasses.field(default_factory=dict)
+    change: threading.Condition = dataclasses.field(default_factory=threading.Condition)
+
+    def begin(self, worker: Worker, threads: HandlerThreads, lease: str, task: dict[str, typing.Any], running: Running) -> None:
+        with self.change:
+            self.gathered[lease] = task, running
+            self.change.notify()
+            if len(self.gathered) == 1:
+                threads.begin(lambda: self.run(worker))
+
+    def run(self, worker: Worker) -> None:
+        with self.change:
+            self.change.wait_for(lambda: len(self.gathered) >= self.slots, self.chunk.within if self.chunk else 0)
+            gathered, self.gathered = self.gathered, {}
+        tasks = [task for task, _ in gathered.values()]
+        whole: dict[str, typing.Any] = tasks[0] | {
+            "id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "payload": [task["payload"] for task in tasks]}
+        together = Running(worker._context(whole), self, over_at=max(running.over_at for _, running in gathered.values()))
+        for _, running in gathered.values():
+            running.chunk = together
+        worker._run({lease: running for lease, (_, running) in gathered.items()}, whole, together)
 
 
-def _report(error: BaseException, app: str) -> str:
-    """An exception as nodes read it: its text, its place, an empty line, its trace.
-
-        card expired [KeyError: 'valid_until']
-          at shop/pay.py:88 in charge, shop 42
-
-    The first two lines have less than the 1024 bytes that the events of a task keep.
-    """
-    head, origin = _line(error, 300), _origin(error)
-    if origin is not error:
-        head = f"{head} [{_line(f'{type(origin).__name__}: {_text(origin)}', 200).removesuffix(':')}]".lstrip()
-    # A group is raised where its members are awaited, which says little.
-    if place := (_members(error) and _place(origin)) or _place(error):
-        head += f"\n  at {place}" + (f", {_line(app, 128)}" if app.strip() else "")
-    return f"{head}\n\n{_shortened(_trace(error), _MESSAGE_BYTES - len(head.encode()) - 2)}"
-
-
-def _line(value: typing.Any, limit: int) -> str:
-    """One line of at most `limit` bytes."""
-    data = " ".join(_text(value)[:4 * limit].split()).encode()
-    return data.decode() if len(data) <= limit else data[:limit - 4].decode(errors="ignore") + " ..."
-
-
-def _members(error: BaseException) -> tuple[BaseException, ...]:
-    """Of a group of exceptions. Python 3.10 has its class only from other packages."""
-    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
-
-
-def _origin(error: BaseException) -> BaseException:
-    """The first exception of a chain. In a group the chain goes on with its first member."""
-    seen = {id(error)}
-    while True:
-        context = None if error.__suppress_context__ else error.__context__
-        earlier = next((one for one in (*_members(error)[:1], error.__cause__, context) if one is not None), None)
-        if earlier is None or id(earlier) in seen:
-            return error
-        error = earlier
-        seen.add(id(error))
-
-
-def _is_library(file: str) -> bool:
-    own = _own.__code__.co_filename
-    return file == own or file.startswith(own.removesuffix("__init__.py").removesuffix(".py").rstrip(os.sep) + os.sep)
-
-
-def _place(error: BaseException) -> str:
-    """The last frame of the user's own code. If all of it is installed, that is the package of the first frame."""
-    frames = [(frame, line) for frame, line in traceback.walk_tb(_own(error.__traceback__)) if not _is_library(frame.f_code.co_filename)]
-    if not frames:
-        return ""
-
-    def package(frame: types.FrameType) -> str:
-        return str(frame.f_globals.get("__package__") or "").partition(".")[0]
-
-    def is_installed(file: str) -> bool:
-        return file.startswith(("<", os.path.dirname(contextlib.__file__) + os.sep)) or f"-packages{os.sep}" in file
-
-    own = [one for one in frames if not is_installed(one[0].f_code.co_filename)]
-    frame, line = (own or [one for one in frames if package(one[0]) == package(frames[0][0])])[-1]
-    # Above a package, folders differ between machines and deploys.
-    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1:])
-    return f"{_line(file, 128)}:{line or 0} in {_line(frame.f_code.co_name, 128)}"
-
-
-def _trace(error: BaseException) -> str:
-    """As Python prints it, but without the frames of this library."""
-    whole = traceback.TracebackException(type(error), error, _own(error.__traceback__), compact=True)
-    rest = [whole]
-    while rest:
-        one = rest.pop()
-        one.stack[:] = [frame for frame in one.stack if not _is_library(frame.filename)]
-        rest += [other for other in (one.__cause__, one.__context__, *(getattr(one, "exceptions", None) or ())) if other is not None]
-    # A long text of an exception would leave no room for the frames before it.
-    return "".join(_shortened(_text(part), _MESSAGE_BYTES // 3) for part in whole.format())
-
-
-class Worker(Registry, _Owned):
+class Worker(Registry, ProcessLocal):
     """Runs handlers for tasks, in threads; those that are `async` on one event loop.
 
     - `slots`: how many tasks at a time.
@@ -2743,22 +3655,22 @@ class Worker(Registry, _Owned):
         self._token = token
         self._made_name = ""
         self._signals: dict[signal.Signals, typing.Any] = {}
-        _Owned.__init__(self)
+        ProcessLocal.__init__(self)
 
-    def _renew(self) -> None:
+    def _reset(self) -> None:
         # In the child of a handler signals do what they did before the worker.
         self._give_back_signals()
         if self.name == self._made_name:
             self.name = self._made_name = self._unique_name()
         self._id = os.urandom(4).hex()
-        self._running: dict[str, _Running] = {}
+        self._running: dict[str, Running] = {}
         self._lock = threading.Lock()
-        self._outcomes: queue.SimpleQueue[_Outcome | None] = queue.SimpleQueue()
-        self._loops = _Loops(self._lifespan)
+        self._outcomes: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
+        self._loops = HandlerLoops(self._lifespan)
         self._stop_at: float | None = None
         self._has_heard_signal = False
-        self._desks: list[_Desk] = []
-        self._herald: _Herald | None = None
+        self._desks: list[ThreadDesk] = []
+        self._herald: ProgressSender | None = None
         self._client: Client | None = None
         self._has_asked = threading.Event()
         self._is_over = threading.Event()
@@ -2774,7 +3686,7 @@ class Worker(Registry, _Owned):
 
     def _name_of_process(self) -> str:
         """Two processes of one name would take each other's tasks away."""
-        return self.name if self.name == self._made_name else f"{self.name[:_NAME_BYTES - len(self._id) - 1]}-{self._id}"
+        return self.name if self.name == self._made_name else f"{self.name[:MAX_NAME_BYTES - len(self._id) - 1]}-{self._id}"
 
     # Running
 
@@ -2784,7 +3696,7 @@ class Worker(Registry, _Owned):
         Raises `SystemExit` with code 75 once each slot has a handler that goes on though its attempt is over.
         """
         if not self.handlers:
-            others = ", ".join(sorted(_default.handlers))
+            others = ", ".join(sorted(default_registry.handlers))
             raise ValueError(
                 f"this worker has no functions. Those that @apus.task has decorated run by apus.work(...): {others}" if others
                 else "no function is registered: decorate one with @apus.task, and import its module here")
@@ -2792,53 +3704,53 @@ class Worker(Registry, _Owned):
             self._work(signals)
 
     def _work(self, signals: bool) -> None:
-        _forks.notice()
-        nodes = _Nodes(self._urls, self._token)
-        self._herald = _Herald(nodes)
+        fork_guard.check()
+        nodes = Transport(self._urls, self._token)
+        self._herald = ProgressSender(nodes)
         self._client = Client(*self._urls, token=self._token)
-        self._loops = _Loops(self._lifespan)
+        self._loops = HandlerLoops(self._lifespan)
         if self._lifespan.all and any(self.definition(name).is_async for name in self.handlers):
             # A worker that cannot open what its functions need takes no tasks.
             self._loops.free()
         self._is_over.clear()
         if signals and threading.current_thread() is threading.main_thread():
-            for number in _SIGNALS:
+            for number in STOP_SIGNALS:
                 self._signals[number] = signal.signal(number, self._hear)
         reporter = self._keep("apus-reporter", lambda: self._report(nodes))
         self._keep("apus-watch", self._watch)
-        threads = _Threads()
+        threads = HandlerThreads()
         log.info("worker %s serves %s", self._name_of_process(), ", ".join(sorted(self.handlers)))
         chunks = [definition for name in self.handlers if (definition := self.definition(name)).chunk and definition.name == name]
-        self._desks = [_Desk("", self.slots)] if len(chunks) < len(self.handlers) else []
+        self._desks = [ThreadDesk("", self.slots)] if len(chunks) < len(self.handlers) else []
         scheduled = {name for name in self.handlers if self.definition(name).schedule and self.definition(name).name == name}
-        _look_for_schedules(self._urls, scheduled, self._token)
-        self._desks += [_beside("chunks", "Desk")(f".{number}", definition.chunk, definition) for number, definition in enumerate(chunks)]
+        warn_of_undeclared_schedules(self._urls, scheduled, self._token)
+        self._desks += [ThreadChunkDesk(f".{number}", definition.chunk or 1, definition) for number, definition in enumerate(chunks)]
         asking = [self._keep("apus-poll", functools.partial(self._poll, nodes, threads, desk)) for desk in self._desks]
         try:
             # This thread does nothing else: a signal that comes just before it waits for an answer would be heard after that.
             is_told = False
-            while asking and not self._fault and (self._stop_at is None or time.monotonic() < self._stop_at + _LAST_SECONDS / 4):
-                asking[0].join(_LOOK)
+            while asking and not self._fault and (self._stop_at is None or time.monotonic() < self._stop_at + EXIT_SECONDS / 4):
+                asking[0].join(TICK_SECONDS)
                 if self._has_heard_signal and not is_told:
                     # A signal handler must not write to the log.
                     is_told = True
-                    log.info(_LAST_TASKS, self.stop_seconds)
+                    log.info(DRAINING_MESSAGE, self.stop_seconds)
                 asking = [thread for thread in asking if thread.is_alive()]
             if self._fault:
                 raise self._fault
         finally:
-            end = max(time.monotonic(), self._stop_at or 0) + _LAST_SECONDS
+            end = max(time.monotonic(), self._stop_at or 0) + EXIT_SECONDS
             self._is_over.set()
             self._wake()
             threads.end()
             # What `lifespan` says has the rest of `stop_seconds` to end.
-            self._loops.end(patience=max(_LAST_SECONDS / 4, (self._stop_at or 0) - time.monotonic()))
+            self._loops.end(patience=max(EXIT_SECONDS / 4, (self._stop_at or 0) - time.monotonic()))
             if self._has_heard_signal or self._do_all_hang and self._signals:
                 is_hanging = any(not running.has_ended for running in list(self._running.values()))
-                _exit_by(end, _ALL_HANG if self._do_all_hang else 0, is_hanging=is_hanging)
+                exit_by(end, EXIT_ALL_STUCK if self._do_all_hang else 0, is_hanging=is_hanging)
             self._outcomes.put(None)
             # The rest is for what the program does at its exit.
-            reporter.join(max(0, end - _LAST_SECONDS / 2 - time.monotonic()))
+            reporter.join(max(0, end - EXIT_SECONDS / 2 - time.monotonic()))
             self._herald.end()
             self._give_back_signals()
 
@@ -2871,16 +3783,16 @@ class Worker(Registry, _Owned):
         if self._has_heard_signal:
             telling = threading.Thread(target=self._let_go, daemon=True)
             telling.start()
-            telling.join(_LAST_WORD)
-            _exit(128 + number)
+            telling.join(FINAL_REQUEST_SECONDS)
+            exit_now(128 + number)
         self._has_heard_signal = True
         self.stop()
 
     def _let_go(self) -> None:
         """What runs goes to others now, and not only when its lease is over."""
-        outcomes = [_Outcome.released(lease) for lease, running in list(self._running.items()) if not running.has_ended]
+        outcomes = [Outcome.released(lease) for lease, running in list(self._running.items()) if not running.has_ended]
         if outcomes:
-            self._tell(_Nodes(self._urls, self._token), outcomes)
+            self._tell(Transport(self._urls, self._token), outcomes)
 
     def _give_back_signals(self) -> None:
         while self._signals:
@@ -2902,17 +3814,17 @@ class Worker(Registry, _Owned):
         thread.start()
         return thread
 
-    def _poll(self, nodes: _Nodes, threads: _Threads, desk: _Desk) -> None:
+    def _poll(self, nodes: Transport, threads: HandlerThreads, desk: ThreadDesk) -> None:
         pause = 0.05
         name = self._name_of_process()
-        name = name[:_NAME_BYTES - len(desk.suffix)] + desk.suffix
+        name = name[:MAX_NAME_BYTES - len(desk.suffix)] + desk.suffix
         while True:
             desk.is_woken = False
             if self._fault or self._is_over.is_set():
                 return
             if self._do_all_hang:
                 log.critical("each of the %d slots has a handler that goes on after its attempt: this process ends, to be started again", self.slots)
-                raise SystemExit(_ALL_HANG)
+                raise SystemExit(EXIT_ALL_STUCK)
             with self._lock:
                 known = {lease: running for lease, running in self._running.items() if running.desk is desk}
             holding = [lease for lease, running in known.items() if not running.is_lost]
@@ -2925,7 +3837,7 @@ class Worker(Registry, _Owned):
             is_last = is_stopping and not holding
             # A node notices by itself that a slot becomes free, if the outcome is told to the same one.
             wait = 0 if is_last or not desk.has_asked else min(1, left) if is_stopping else 5 if len(holding) >= slots else 20
-            request = _json({
+            request = to_json({
                 "worker": name, "task_types": self._types_of(desk), "queues": self.queues, "wait": wait,
                 "max": 0 if is_stopping else slots, "lease_seconds": self.lease_seconds, "holding": holding,
             })
@@ -2934,8 +3846,8 @@ class Worker(Registry, _Owned):
                 desk.waiting = nodes.connection(limit)
                 if desk.is_woken:
                     continue
-                answer = nodes.once(
-                    "POST", "/api/leases", request, timeout=limit, wants={"leases": list, "stop": list}, headers=self._about(desk))
+                answer = nodes.request_once(
+                    "POST", "/api/leases", request, timeout=limit, required={"leases": list, "stop": list}, headers=self._about(desk))
                 desk.has_asked = True
                 if all(desk.has_asked for desk in self._desks):
                     self._has_asked.set()
@@ -2963,44 +3875,44 @@ class Worker(Registry, _Owned):
             for leased in answer["leases"]:
                 self._begin(leased["lease"], leased["task"], threads, desk)
 
-    def _types_of(self, desk: _Desk) -> list[str]:
+    def _types_of(self, desk: ThreadDesk) -> list[str]:
         definitions = {task_type: self.definition(task_type) for task_type in sorted(self.handlers)}
         return [task_type for task_type, of in definitions.items() if of is desk.chunk or not of.chunk and not desk.chunk]
 
-    def _about(self, desk: _Desk) -> dict[str, str]:
+    def _about(self, desk: ThreadDesk) -> dict[str, str]:
         """What the cluster tells of this worker."""
-        about = f"host={_quoted(socket.gethostname())}, pid={os.getpid()}, slots={desk.slots}, stuck={self._stuck}"
-        return {"Apus-Worker": about + (f", app={_quoted(self.app)}" if self.app else "") + f", library={_quoted(f'python {__version__}')}"}
+        about = f"host={quote_header(socket.gethostname())}, pid={os.getpid()}, slots={desk.slots}, stuck={self._stuck}"
+        return {"Apus-Worker": about + (f", app={quote_header(self.app)}" if self.app else "") + f", library={quote_header(f'python {__version__}')}"}
 
-    def _begin(self, lease: str, task: dict[str, typing.Any], threads: _Threads, desk: _Desk) -> None:
-        context = self._context(task, _Lease(lease, self._herald) if self._herald else None)
-        running = _Running(context, desk, over_at=context.deadline)
+    def _begin(self, lease: str, task: dict[str, typing.Any], threads: HandlerThreads, desk: ThreadDesk) -> None:
+        context = self._context(task, LeaseHandle(lease, self._herald) if self._herald else None)
+        running = Running(context, desk, over_at=context.deadline)
         with self._lock:
             self._running[lease] = running
         desk.begin(self, threads, lease, task, running)
 
-    def _context(self, task: dict[str, typing.Any], lease: _Lease | None = None) -> Context:
+    def _context(self, task: dict[str, typing.Any], lease: LeaseHandle | None = None) -> Context:
         return Context._of(task, _lease=lease, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
 
-    def _run(self, leases: dict[str, _Running], task: dict[str, typing.Any], running: _Running) -> None:
+    def _run(self, leases: dict[str, Running], task: dict[str, typing.Any], running: Running) -> None:
         """Calls a function for one task, or for a chunk, which is `running` as a whole."""
         process, running.thread = os.getpid(), threading.get_ident()
         definition = self.definition(running.context.task_type)
         running.has_context = definition.has_payload and len(definition.signature.parameters) > 1
         error: BaseException | None = None
         try:
-            result = definition.run(task, running.context)
+            result = run_attempt(definition, task, running.context)
             result = self._loops.run(result, running) if inspect.isawaitable(result) else result
             ends = dict(zip(leases, result if definition.chunk else [result]))
             outcomes = [
-                _Outcome.raised(lease, end, definition.final, self.app) if definition.chunk and isinstance(end, BaseException)
-                else _Outcome.returned(lease, end) for lease, end in ends.items()]
+                Outcome.raised(lease, end, definition.final, self.app) if definition.chunk and isinstance(end, BaseException)
+                else Outcome.returned(lease, end) for lease, end in ends.items()]
         except BaseException as raised:  # noqa: BLE001  Whatever a handler does, its task has an end.
             error = raised
-            outcomes = [_Outcome.raised(lease, error, definition.final, self.app) for lease in leases]
+            outcomes = [Outcome.raised(lease, error, definition.final, self.app) for lease in leases]
         if os.getpid() != process:
             # The handler has made a copy of this process, which ends here. How the attempt has ended is told by the first one.
-            _exit(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)
+            exit_now(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)
         for one, outcome in zip(leases.values(), outcomes):
             one.has_ended = True
             if one.context.stopped != "shutdown":
@@ -3008,8 +3920,8 @@ class Worker(Registry, _Owned):
 
     def _watch(self) -> None:
         """Tells of handlers that go on after their attempts, and of those that hold up others."""
-        longest = _HANDLER_PATIENCE / _LOOK
-        while not self._is_over.wait(_LOOK):
+        longest = STUCK_HANDLER_SECONDS / TICK_SECONDS
+        while not self._is_over.wait(TICK_SECONDS):
             now = time.monotonic()
             with self._lock:
                 # Those of a chunk are one.
@@ -3022,7 +3934,8 @@ class Worker(Registry, _Owned):
             for running in hanging:
                 if running.overdue == longest:
                     thread = running.loop.ident if running.loop else running.thread
-                    log.error("%s goes on %d s after its attempt is over, and keeps its slot\n%s", running.name, _HANDLER_PATIENCE, _stack(thread))
+                    log.error("%s goes on %d s after its attempt is over, and keeps its slot\n%s",
+                              running.name, STUCK_HANDLER_SECONDS, format_thread_stack(thread))
             with self._lock:
                 stuck = [running.desk for running in self._running.values() if (running.chunk or running) in hanging]
             self._stuck = len(stuck)
@@ -3031,16 +3944,16 @@ class Worker(Registry, _Owned):
                 return self._wake()
 
     @staticmethod
-    def _cancel(running: _Running) -> bool:
+    def _cancel(running: Running) -> bool:
         """False: nothing can end it, since it has a thread, or holds one up."""
         if not running.cancel or not running.loop or running.loop.is_blocked or not running.cancel():
             return False
-        log.warning("%s goes on %d s after its attempt is over: it is cancelled", running.name, _HANDLER_PATIENCE)
+        log.warning("%s goes on %d s after its attempt is over: it is cancelled", running.name, STUCK_HANDLER_SECONDS)
         # It has as long again to end.
         running.overdue = 0
         return True
 
-    def _end_attempt(self, running: _Running, reason: str) -> None:
+    def _end_attempt(self, running: Running, reason: str) -> None:
         """Nobody needs the result any more. Of a chunk others may still be wanted."""
         running.context._end(reason)
         if whole := running.chunk:
@@ -3054,7 +3967,7 @@ class Worker(Registry, _Owned):
             with contextlib.suppress(RuntimeError):
                 running.interrupt()
 
-    def _give_up(self, desk: _Desk) -> None:
+    def _give_up(self, desk: ThreadDesk) -> None:
         """Handlers that do not end in time: their tasks go to others now, and not only when the lease is over."""
         with self._lock:
             left = {lease: running for lease, running in self._running.items()
@@ -3063,15 +3976,15 @@ class Worker(Registry, _Owned):
             return
         for lease, running in left.items():
             self._end_attempt(running, "shutdown")
-            self._outcomes.put(_Outcome.released(lease))
+            self._outcomes.put(Outcome.released(lease))
         log.warning("%d handlers did not end in %g s: their tasks run elsewhere", len(left), self.stop_seconds)
 
-    def _report(self, nodes: _Nodes) -> None:
+    def _report(self, nodes: Transport) -> None:
         """Tells how attempts ended, as many at once as there are, until somebody has each of them: until then their leases are kept."""
-        untold: list[_Outcome] = []
+        untold: list[Outcome] = []
         pause, is_last = 0.05, False
         while untold or not is_last:
-            while not is_last and len(untold) < _OUTCOMES_AT_ONCE and (not untold or not self._outcomes.empty()):
+            while not is_last and len(untold) < MAX_BATCH_OUTCOMES and (not untold or not self._outcomes.empty()):
                 outcome = self._outcomes.get()
                 if outcome is None:
                     is_last = True
@@ -3089,16 +4002,16 @@ class Worker(Registry, _Owned):
                 pause = min(2, pause * 2)
             untold = rest
 
-    def _tell(self, nodes: _Nodes, outcomes: list[_Outcome]) -> list[_Outcome]:
+    def _tell(self, nodes: Transport, outcomes: list[Outcome]) -> list[Outcome]:
         """Sends as many as one request may bring, and returns those that are still to be told."""
         count, size = 1, len(outcomes[0].end)
-        while count < len(outcomes) and size + len(outcomes[count].end) <= _BYTES_AT_ONCE:
+        while count < len(outcomes) and size + len(outcomes[count].end) <= MAX_BATCH_BYTES:
             size += len(outcomes[count].end)
             count += 1
         batch, rest = outcomes[:count], outcomes[count:]
         body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
         try:
-            verdicts = nodes.once("POST", "/api/leases/outcomes", body, timeout=30, wants={"outcomes": list})["outcomes"]
+            verdicts = nodes.request_once("POST", "/api/leases/outcomes", body, timeout=30, required={"outcomes": list})["outcomes"]
         except Unavailable as error:
             log.warning("an outcome could not be told: %s", error)
             return outcomes
@@ -3123,34 +4036,23 @@ class Worker(Registry, _Owned):
     def call(self, task_type: str, payload: typing.Any = None, **context: typing.Any) -> typing.Any:
         """Runs a handler as the worker would, without a cluster: payload and result pass through JSON, and what it raises comes out."""
         task = {"id": f"{uuid.uuid4()}", "task_type": task_type, "queue": "default", "attempt": 1, "token": "1.1.1", "timeout": 300,
-                "metadata": {}, "parents": [], "payload": json.loads(_json(payload, "payload"))} | context
+                "metadata": {}, "parents": [], "payload": json.loads(to_json(payload, "payload"))} | context
         if "results" in context:
             task["parents"] = [
-                {"id": f"{uuid.uuid4()}", "status": "completed", "result": result, "result_bytes": len(_json(result, "results"))}
+                {"id": f"{uuid.uuid4()}", "status": "completed", "result": result, "result_bytes": len(to_json(result, "results"))}
                 for result in context["results"]]
-        registry = self if task_type in self.handlers else _default
+        registry = self if task_type in self.handlers else default_registry
         if task_type not in registry.handlers:
-            raise KeyError(f"no function runs tasks of type {task_type!r}, but of these: {sorted(self.handlers.keys() | _default.handlers.keys())}")
+            raise KeyError(f"no function runs tasks of type {task_type!r}, but of these: {sorted(self.handlers.keys() | default_registry.handlers.keys())}")  # noqa: E501
         definition = registry.definition(task_type)
-        result = definition.run(task, self._context(task))
-        result = asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
+        result = run_attempt(definition, task, self._context(task))
+        result = asyncio.run(awaited(result)) if inspect.isawaitable(result) else result
         if definition.chunk:
-            return [end if isinstance(end, BaseException) else _codec.read(json.loads(_json(end, "result"))) for end in result]
-        return _codec.read(json.loads(_json(result, "result")))
+            return [end if isinstance(end, BaseException) else current_codec().read(json.loads(to_json(end, "result"))) for end in result]
+        return current_codec().read(json.loads(to_json(result, "result")))
 
 
-async def _awaited(result: collections.abc.Awaitable[typing.Any]) -> typing.Any:
-    return await result
-
-
-_default = Registry()
-current: Context = typing.cast(Context, _Current())
-task = _default.task
-around = _default.around
-lifespan = _default.lifespan
-
-
-def _look_for_schedules(nodes: collections.abc.Sequence[str], wanted: set[str], token: str | None = None) -> None:
+def warn_of_undeclared_schedules(nodes: collections.abc.Sequence[str], wanted: set[str], token: str | None = None) -> None:
     """Says which types of tasks wait for a schedule that the cluster has not been told of. In a thread, since a node may take long."""
 
     def look() -> None:
@@ -3163,10 +4065,10 @@ def _look_for_schedules(nodes: collections.abc.Sequence[str], wanted: set[str], 
         threading.Thread(target=look, name="apus-schedules", daemon=True).start()
 
 
-def _worker(*nodes: str, **options: typing.Any) -> Worker:
+def default_worker(*nodes: str, **options: typing.Any) -> Worker:
     """For the functions that `task` has registered, and those that it still will."""
     worker = Worker(*nodes, **options)
-    vars(worker).update({name: value for name, value in vars(_default).items() if name != "nodes"})
+    vars(worker).update({name: value for name, value in vars(default_registry).items() if name != "nodes"})
     return worker
 
 
@@ -3176,5 +4078,475 @@ def work(*nodes: str, **options: typing.Any) -> None:
     What it does is in the log, which goes to stderr if the program has not set up `logging`.
     """
     if not log.hasHandlers():
-        _log_to_stderr("INFO")
-    _worker(*nodes, **options).run()
+        log_to_stderr("INFO")
+    default_worker(*nodes, **options).run()
+
+
+# apus/workflows.py
+
+JSON = dict[str, typing.Any]
+
+#: Steps of one request, and steps outside of groups. A workflow in parts has one more of the cluster's own.
+_MAX_STEPS = 1000
+_MAX_GROUPED_STEPS = 100_000
+_MAX_GROUPS = 32
+_MAX_PARENTS = 100
+#: Nodes take 4 MiB, and count more for a step than its JSON.
+_PART_BYTES = 3 << 20
+_GROUP = "group"
+#: A workflow has one key for all its steps.
+_SINGLE_TASK_OPTIONS = ("idempotency_key", "idempotency_window")
+_FOLLOW_UPS = ("on_success", "on_failure", "always")
+_WORKFLOW_OPTIONS = (*_FOLLOW_UPS, *_SINGLE_TASK_OPTIONS, "on_task_failure", "callback_url")
+
+
+@dataclasses.dataclass(frozen=True)
+class _Signal(Placeholder):
+    name: str
+
+
+@dataclasses.dataclass(eq=False, repr=False)
+class Step(Placeholder, typing.Generic[R]):
+    """A task of a workflow. As an argument of a later call it stands for its result."""
+
+    ref: str
+    _workflow: Workflow
+    _number: int
+    #: As nodes get it, but for what it waits for.
+    _body: JSON
+    _definition: Definition | None
+    _promised: dict[str, typing.Any]
+    #: Steps, signals, and the ids of other tasks.
+    _parents: list[typing.Any]
+    #: The parameter that gets the results of the group that it waits for.
+    _joining: str | None = None
+    #: What `apus:results` has, once it is known in which part each step is.
+    _places: JSON = dataclasses.field(default_factory=dict)
+
+    @property
+    def result(self) -> R:
+        """The step itself, under the type of its result: so mypy can check it as an argument."""
+        return typing.cast(R, self)
+
+    def __repr__(self) -> str:
+        return f"<step {self.ref}>"
+
+    @property
+    def _may_be_grouped(self) -> bool:
+        return not self._body.keys() & {"group", "after_group", "compensate"}
+
+    def _written(self, part: collections.abc.Container[Step[typing.Any]]) -> JSON:
+        """Nodes put the parents of a task in this order: steps of the same request, other tasks, signals."""
+        parents = sorted(self._parents, key=lambda parent: (isinstance(parent, _Signal), parent not in part))
+        self._places = {
+            name: _GROUP if name == self._joining else [parents.index(each) for each in value] if isinstance(value, list) else parents.index(value)
+            for name, value in self._promised.items()}
+        body: JSON = {"ref": self.ref} | self._body
+        if parents:
+            body["depends_on"] = [
+                {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents]
+        if self._places:
+            body["payload"] = body["payload"] | {RESULTS_MEMBER: self._places}
+        return body
+
+    def _mended(self, call: typing.Any) -> typing.Any:
+        """A call in its place may have the steps as arguments that it had."""
+        if not isinstance(call, Call) or not call.promised:
+            return call
+        if not _listed(call.promised).items() <= self._promised.items():
+            raise ValueError(f"{self.ref}: a step that runs again can have only those steps as arguments that it had")
+        places = {name: self._places[name] for name in call.promised}
+        return dataclasses.replace(call, payload=call.payload | {RESULTS_MEMBER: places}, promised={})
+
+
+def _listed(promised: dict[str, typing.Any]) -> dict[str, typing.Any]:
+    """With copies of the lists, which their owner may go on filling."""
+    return {name: value if isinstance(value, Placeholder) else list(value) for name, value in promised.items()}
+
+
+class Workflow:
+    """Steps that wait for each other:
+
+        order = apus.Workflow("order", on_failure=alert.call(7))
+        paid = order.add(charge.call(7), undo=refund)
+        boxes = [order.add(pack.call(item)) for item in items]
+        order.add(ship.call(paid, boxes))
+        order.submit().wait()
+
+    `options` are members of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls.
+    """
+
+    def __init__(self, name: str | None = None, **options: typing.Any) -> None:
+        self._types: set[str] = set()
+        self._head = ({"name": name} if name else {}) | {
+            member: self._errand(value) if member in _FOLLOW_UPS else option_to_json(value)
+            for member, value in check_option_names(options, _WORKFLOW_OPTIONS, "apus.Workflow").items() if value is not None}
+        self._steps: dict[str, Step[typing.Any]] = {}
+        #: The lists that steps wait for as groups, by the names of these.
+        self._joined: dict[str, list[Step[typing.Any]]] = {}
+        #: Once it is submitted: its requests, encoded, so that each repeat has the same bytes.
+        self._parts: list[JSON] = []
+
+    # Building
+
+    @typing.overload
+    def add(self, task: Call[R], /, **options: typing.Any) -> Step[R]: ...
+    @typing.overload
+    def add(self, task: Workflow | str, payload: typing.Any = None, /, **options: typing.Any) -> Step[typing.Any]: ...
+
+    def add(self, task: typing.Any, payload: typing.Any = None, /, **options: typing.Any) -> Step[typing.Any]:
+        """Adds a step: a call, another workflow, or a type and a payload. `options` are the fields of a step, and:
+
+        - `after`: a step, a signal or a task that it waits for besides its arguments, or a list of them.
+        - `undo`: what undoes it if the workflow fails: a call, or a function whose first parameter gets the step's result.
+
+        A list of steps that is too long to be named becomes a group.
+        """
+        if self._parts:
+            raise RuntimeError("this workflow is submitted: it takes no more steps")
+        if "depends_on" in options:
+            raise TypeError("a step names what it waits for in `after`")
+        body, number = self._task(task, payload), len(self._steps)
+        ref = options.pop("ref", None) or f"{body['task_type'].encode()[:50].decode(errors='ignore')}#{number}"
+        if ref in self._steps:
+            raise ValueError(f"two steps are called {ref!r}")
+        if undo := options.pop("undo", None):
+            body["compensate"] = self._errand(undo)
+        after = options.pop("after", ())
+        call = task if isinstance(task, Call) else None
+        step: Step[typing.Any] = Step(
+            ref, self, number, body | options_to_json(options), call.definition if call else None, _listed(call.promised) if call else {}, [])
+        self._connect(step, [after] if isinstance(after, Placeholder) else as_list(after))
+        self._steps[ref] = step
+        return step
+
+    def approval(self, ref: str, **options: typing.Any) -> Step[typing.Any]:
+        """Adds a step that waits until somebody calls `client.complete` or `client.fail`. `expires_in` counts from its turn."""
+        return self.add("apus.wait", options.pop("payload", None), ref=ref, **options)
+
+    @staticmethod
+    def signal(name: str) -> typing.Any:
+        """Stands for the value of a signal, as an argument or in `after`."""
+        return _Signal(name)
+
+    def _task(self, task: typing.Any, payload: typing.Any = None) -> JSON:
+        if isinstance(task, Workflow):
+            self._types |= task._types
+            return {"task_type": "apus.workflow", "payload": task.body}
+        if isinstance(task, str):
+            return {"task_type": task, "payload": payload}
+        if not isinstance(task, Call):
+            raise TypeError(f"a step is a call such as add.call(1), a workflow, or the name of a type, got {task!r:.80}")
+        self._types.add(task.definition.name)
+        options = {name: value for name, value in task.options.items() if name not in _SINGLE_TASK_OPTIONS}
+        return {"task_type": task.definition.name, "payload": task.payload} | options
+
+    def _errand(self, task: typing.Any) -> JSON:
+        """A task that the workflow submits by itself."""
+        if isinstance(task, dict):
+            return task
+        if isinstance(task, Call) and task.promised:
+            raise TypeError(f"{task.definition.name}: cannot have steps as arguments here. It may read apus.current.results()")
+        if isinstance(task, (Call, Workflow, str)) or not hasattr(task, "call"):
+            return self._task(task)
+        call = task.call(_Signal("")) if task.definition.parameters and not task.definition.has_payload else task.call()
+        # The step that it undoes is its only parent.
+        return self._task(call) | ({"payload": {RESULTS_MEMBER: dict.fromkeys(call.promised, 0)}} if call.promised else {})
+
+    def _connect(self, step: Step[typing.Any], after: list[typing.Any]) -> None:
+        lists: dict[str | None, list[typing.Any]] = {name: value if isinstance(value, list) else [value] for name, value in step._promised.items()}
+        lists[None] = option_to_json(after)
+
+        def parents() -> list[typing.Any]:
+            return list(dict.fromkeys(parent for each in lists.values() for parent in each))
+
+        if stranger := next((parent for parent in parents() if isinstance(parent, Step) and parent._workflow is not self), None):
+            raise ValueError(f"{step.ref}: waits for {stranger.ref}, which is a step of another workflow")
+        if "after_group" not in step._body and (len(parents()) > _MAX_PARENTS or "wait_at_most" in step._body):
+            longest = max(lists, key=lambda name: (name is None or isinstance(step._promised[name], list)) * len(lists[name]))
+            step._joining, step._body["after_group"] = longest, self._group(lists.pop(longest), step.ref)
+        step._parents = parents()
+        if len(step._parents) > _MAX_PARENTS:
+            raise ValueError(f"{step.ref}: waits for {len(step._parents)} tasks; it may wait for one list of any length, and {_MAX_PARENTS} others")
+
+    def _group(self, steps: list[typing.Any], ref: str) -> str:
+        """Returns its name."""
+        if known := next((name for name, members in self._joined.items() if members == steps), None):
+            return known
+        if not steps or not all(isinstance(step, Step) for step in steps) or any(a._number >= b._number for a, b in zip(steps, steps[1:])):
+            raise ValueError(f"{ref}: waits for a group, which takes a list of steps in the order in which they were added")
+        name: str = steps[0]._body.get("group", ref)
+        if unfit := next((step for step in steps if not step._may_be_grouped and step._body.get("group") != name), None):
+            raise ValueError(f"{ref}: waits for a group, in which {unfit.ref} cannot be: it has `undo`, another group, or waits for a group")
+        if name in self._joined:
+            raise ValueError(f"{ref}: waits for some steps of the group {name!r}, and can wait only for all of them")
+        for step in steps:
+            step._body["group"] = name
+        self._joined[name] = steps
+        return name
+
+    # Sending
+
+    @property
+    def body(self) -> JSON:
+        """As one request, for a schedule or a subscription: the payload of a task of the type `apus.workflow`."""
+        first, *rest = self._requests()
+        if rest:
+            raise ValueError(f"a workflow that is the payload of a task must fit one request: {_MAX_STEPS} steps")
+        return first
+
+    def _requests(self) -> list[JSON]:
+        steps = list(self._steps.values())
+        if sum("group" not in step._body for step in steps) >= _MAX_STEPS < len(steps):
+            for step in steps:
+                if step._may_be_grouped:
+                    step._body["group"] = "(others)"
+        self._check(collections.Counter(step._body.get("group") for step in steps))
+        parts: list[list[Step[typing.Any]]] = [[]]
+        size = 0
+        for step in steps:
+            # A codec may make a payload a third larger.
+            cost = 2 * len(to_json(step._body, step.ref)) + 80 * len(step._parents) + 512
+            if len(parts[-1]) == _MAX_STEPS - (len(parts) == 1) and len(steps) > _MAX_STEPS or parts[-1] and size + cost > _PART_BYTES:
+                parts.append([])
+                size = 0
+            parts[-1].append(step)
+            size += cost
+        requests: list[JSON] = [{"tasks": [step._written(members) for step in part]} for part, members in zip(parts, map(set, parts))]
+        if len(requests) > 1:
+            requests[0]["more"] = requests[-1]["last"] = True
+        return [self._head | requests[0], *requests[1:]]
+
+    def _check(self, sizes: collections.Counter[str | None]) -> None:
+        """Nodes would refuse it only at a later part, when the first steps have run."""
+        single = sizes.pop(None, 0)
+        if single + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
+            raise ValueError(f"{single} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such")
+        if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
+            raise ValueError(f"a workflow may have {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, this one has {sizes.total()} in {len(sizes)}")
+        if name := next((name for name, members in self._joined.items() if len(members) != sizes[name]), None):
+            raise ValueError(f"a step waits for some steps of the group {name!r}, and can wait only for all of them")
+
+    def submit(self) -> WorkflowHandle:
+        """Sends it to the nodes of `APUS_URL`, in parts if it is large. Its first steps may run before its last part is there.
+
+        If that is cut off, call it again: what the cluster has is not added twice. Another process can do so under the same `idempotency_key`.
+        """
+        return typing.cast(WorkflowHandle, default_client().submit_workflow(self))
+
+    async def asubmit(self) -> WorkflowHandle:
+        return await self._send(default_client(AsyncClient))
+
+    async def _send(self, client: Operations) -> WorkflowHandle:
+        if not self._parts:
+            first, *rest = self._requests()
+            self._parts = [current_codec().write_tasks(part) for part in ({"idempotency_key": f"{uuid.uuid4()}"} | first, *rest)]
+        with submission_headers(self._types, are_declared=bool(self._types)) as headers:
+            answer = await client._request("POST", "/api/workflows", self._parts[0], headers=headers, required={"id": str, "tasks": list})
+            handle = WorkflowHandle(answer["id"], _workflow=self, _ids={task["ref"]: task["id"] for task in answer["tasks"]})
+            await handle._send_rest(client, headers)
+        return handle
+
+
+@dataclasses.dataclass(frozen=True)
+class WorkflowHandle(TaskHandle[None]):
+    """A workflow that the cluster has. `handle[step]` is the task of a step, also by its ref."""
+
+    _workflow: Workflow = dataclasses.field(default_factory=Workflow, compare=False, repr=False)
+    _ids: dict[str, str] = dataclasses.field(default_factory=dict, compare=False, repr=False)
+
+    @typing.overload
+    def __getitem__(self, step: Step[R]) -> TaskHandle[R]: ...
+    @typing.overload
+    def __getitem__(self, step: str) -> TaskHandle[typing.Any]: ...
+
+    def __getitem__(self, step: typing.Any) -> TaskHandle[typing.Any]:
+        ref = getattr(step, "ref", step)
+        if ref not in self._ids:
+            self._ids.update({task["ref"]: task["id"] for task in self.state()["tasks"] if task["role"] == "step"})
+        known = self._workflow._steps.get(ref)
+        return TaskHandle(self._ids[ref], known._definition if known else None)
+
+    def state(self) -> JSON:
+        """As `GET /api/workflows/ID` tells it."""
+        return typing.cast(JSON, default_client().call("GET", f"/api/workflows/{self.id}"))
+
+    def status(self) -> str:
+        return str(self.state()["status"])
+
+    def wait(self, timeout: float | None = 60) -> str:
+        """Waits until it has ended or is `paused`, and returns its status then. Raises `TimeoutError` if that does not come in time."""
+        if self._workflow._steps and self._workflow._head.get("on_task_failure") != "pause":
+            return super().wait(timeout)
+        deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
+        # A pause wakes nobody.
+        while (status := default_client().task(self.id, wait=max(0, min(0.5, deadline - time.monotonic())))["status"]) not in FINAL_STATUSES:
+            if (status := self.status()) == "paused":
+                break
+            if time.monotonic() >= deadline:
+                raise TimeoutError(f"workflow {self.id} is still {status} after {timeout:g} s")
+        return str(status)
+
+    def cancel(self) -> None:
+        """Cancels the steps that wait, and undoes those that have completed."""
+        default_client().call("DELETE", f"/api/workflows/{self.id}")
+
+    def retry(self, payloads: collections.abc.Mapping[typing.Any, typing.Any] | None = None, /, **more: typing.Any) -> None:
+        """As `Client.retry`, also by steps: `order.retry({paid: charge.call(8)})`. Parts that were not sent before the failure follow."""
+        given = {getattr(step, "ref", step): payload for step, payload in {**(payloads or {}), **more}.items()}
+        steps, client = self._workflow._steps, default_client()
+        client.retry(self.id, {ref: steps[ref]._mended(payload) if ref in steps else payload for ref, payload in given.items()})
+        if self._workflow._parts and not self._ids.keys() >= steps.keys():
+            blocking(self._send_rest)(client, {})
+
+    async def _send_rest(self, client: Operations, headers: dict[str, str]) -> None:
+        path = f"/api/workflows/{self.id}"
+        for part in self._workflow._parts[1:]:
+            pauses = backoff_delays(time.monotonic() + client.timeout)
+            while True:
+                try:
+                    answer = await client._request("POST", f"{path}/tasks", part, headers=headers, required={"tasks": list})
+                    break
+                except Refused as error:
+                    if error.status != 409 or f"{error.problem.get('type')}".endswith("#older-member"):
+                        raise Refused(error.status, error.problem | {"detail": f"a part of workflow {self.id}: {error}", "errors": []}) from None
+                    # A step has failed meanwhile, or it has ended before. Else the same part was still on its way.
+                    if (await client._request("GET", path))["status"] not in ("running", "paused"):
+                        return
+                    if (pause := next(pauses, None)) is None:
+                        raise
+                await client._sleep(pause)
+            self._ids.update({task["ref"]: task["id"] for task in answer["tasks"]})
+
+
+async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> None:
+    task = await client.task(id)
+    id = task["id"]
+
+    def written(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
+        if isinstance(payload, Call):
+            if task_type not in (None, payload.definition.name, *payload.definition.former):
+                raise TypeError(f"{ref} is of the type {task_type!r}, got a call of {payload.definition.name}")
+            task_type, payload = payload.definition.name, payload.body["payload"]
+        if task_type is None and type(current_codec()) is not PlainCodec:
+            raise ValueError(f"the workflow does not show the step {ref!r}, whose type the codec needs: give a call, or retry the step by its id")
+        return {"payload": current_codec().write(task_type or "", payload, "payload")}
+
+    if task["workflow"] != task["id"]:
+        if payloads.keys() - {"payload"}:
+            raise TypeError(f"{id} is no workflow: its new payload is given as payload=")
+        await client._request("POST", f"/api/tasks/{id}/retry", written(task["task_type"], payloads["payload"], id) if payloads else None)
+        return
+    shown = (await client._request("GET", f"/api/workflows/{id}"))["tasks"] if payloads else []
+    types = {step["ref"]: step["task_type"] for step in shown if step["role"] == "step"}
+    steps = {ref: written(types.get(ref), payload, ref) for ref, payload in payloads.items()}
+    await client._request("POST", f"/api/workflows/{id}/retry", {"tasks": steps})
+
+
+def fill_in_results(payload: JSON, context: Context) -> JSON:
+    """The arguments of a step, with the results of others. A list has those that have completed."""
+
+    def value(place: typing.Any) -> typing.Any:
+        if isinstance(place, int):
+            return context._result(context.parents[place])
+        parents = list(context._paged()) if place == _GROUP else [context.parents[each] for each in place]
+        numbers = [parent.get("ref", "").rpartition("#")[2] for parent in parents]
+        if all(number.isdecimal() for number in numbers):
+            # Nodes go by ids, and parts may have come to nodes whose clocks differ.
+            parents = [parents[index] for index in sorted(range(len(parents)), key=lambda index: int(numbers[index]))]
+        return [context._result(parent) for parent in parents if parent["status"] == "completed"]
+
+    arguments = dict(payload)
+    places = arguments.pop(RESULTS_MEMBER)
+    try:
+        return arguments | {name: value(place) for name, place in places.items()}
+    except (AttributeError, IndexError, TypeError):
+        raise permanent_failure(f"{RESULTS_MEMBER} does not fit the {len(context.parents)} tasks that this one waits for: {places!a:.80}") from None
+
+
+# apus/gathering.py
+
+#: What an item by itself keeps of the task that it was in.
+_INHERITED_FIELDS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl", "metadata", "fairness_key")
+
+
+def join_payloads(name: str, payloads: list[typing.Any]) -> dict[str, typing.Any]:
+    """The arguments of one call with the lists of all submissions."""
+    items: list[typing.Any] = []
+    for payload in payloads:
+        given = payload.get(DEFAULTS_MEMBER, {}) | payload if isinstance(payload, dict) else {}
+        if not isinstance(given.get(name), list):
+            raise permanent_failure(f"each payload that has gathered must be an object with the list {name!r}, got {payload!a:.80}")
+        items += given[name]
+    return {name: items}
+
+
+def resubmit_items(context: Context, items: list[typing.Any]) -> None:
+    if "batch" not in context._known:
+        if not context.id:
+            raise Failure(f"{len(items)} items are to run again, and this is no single task", type="item_failed")
+        raise TypeError("again is for a function whose payload, or only parameter, is a list")
+    name, plain, given = context._known["batch"]
+    places = _item_positions(items, given)
+    if not places:
+        return
+    client = context._client
+    if len(given) == 1 or not client:
+        raise Failure("the function could not handle its item", type="item_failed")
+    task = client.task(context.id)
+    options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
+    for place in places:
+        try:
+            # Under this key a repeated attempt submits nothing twice.
+            client.submit(
+                context.task_type, {name: [plain[place]]} if name else [plain[place]], idempotency_key=f"again/{context.id}/{place}", **options)
+        except Refused as error:
+            # An earlier attempt has submitted it in other bytes: by another trace or encoding.
+            if not f"{error.problem.get('type')}".endswith(KEY_CONFLICT):
+                raise
+
+
+def _item_positions(items: list[typing.Any], given: list[typing.Any]) -> list[int]:
+    """Where the items stand in the list. Python has one object for equal small values, which may stand at several places."""
+    free: dict[int, collections.deque[int]] = collections.defaultdict(collections.deque)
+    for place, item in enumerate(given):
+        free[id(item)].append(place)
+    places = []
+    for item in items:
+        left = free.get(id(item)) or next((free[id(other)] for other in given if free[id(other)] and other == item), None)
+        if not left:
+            raise ValueError("again takes items of the list that the function got, each as often as it is there")
+        places.append(left.popleft())
+    return places
+
+
+# apus/__init__.py
+
+if typing.TYPE_CHECKING:
+    from apus.relay import Relay as Relay  # type: ignore[import-not-found, unused-ignore]
+
+# Later names are left out, so that they do not replace a program's own names in `from apus import *`.
+__all__ = [
+    "Call", "Client", "Context", "Failure", "Later", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
+    "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
+]
+
+# Tracebacks and pickles name these classes as `apus.NAME`, whichever module defines them.
+for _public in (Call, Failure, Later, Refused, Stopped, TaskFailed, TaskHandle, Unavailable, Undecodable):
+    _public.__module__ = __name__
+
+
+def __getattr__(name: str) -> typing.Any:
+    """Imports the relay on first use, because few programs run one."""
+    if name != "Relay":
+        raise AttributeError(f"module 'apus' has no attribute {name!r}")
+    try:
+        return importlib.import_module("apus.relay").Relay
+    except ModuleNotFoundError as error:
+        if error.name not in ("apus", "apus.relay"):
+            raise
+        raise ImportError("apus.Relay is not part of the single file apus.py: install the package") from None
+
+
+if __name__ == "__main__":
+    sys.exit(importlib.import_module("apus.__main__").main())

@@ -50,7 +50,7 @@ def _add_modules(parser: argparse.ArgumentParser) -> None:
 def _work(options: argparse.Namespace) -> int:
     if not hasattr(os, "fork"):
         return _refuse("this system cannot copy processes: call apus.work() in a program of yours, which has threads")
-    from apus import keeper
+    from apus.worker import keeper
 
     if not options.modules:
         return _refuse("name a module, such as shop.tasks, before the options: some of these take several words")

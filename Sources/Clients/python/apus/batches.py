@@ -2,42 +2,52 @@
 
 from __future__ import annotations
 
+import collections
 import collections.abc
 import time
 import typing
 
-import apus
+from apus.aliases import R
+from apus.definition import Call
+from apus.errors import Refused, Unavailable
+from apus.limits import MAX_BATCH_BYTES
+from apus.tasks import TaskHandle
+from apus.tracing import submission_headers
+from apus.transport.nodes import backoff_delays
 
-R = typing.TypeVar("R")
+if typing.TYPE_CHECKING:
+    from apus.operations import Operations
+
+
 #: Nodes take ten times as many, but a batch that is refused in part is told of sooner.
-_TASKS_AT_ONCE = 1000
+_BATCH_TASKS = 1000
 
 
-async def submit_many(client: apus._Steps, calls: collections.abc.Iterable[apus.Call[R]]) -> list[apus.TaskHandle[R]]:
-    handles: list[apus.TaskHandle[R]] = []
-    batch: list[apus.Call[R]] = []
+async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
+    handles: list[TaskHandle[R]] = []
+    batch: list[Call[R]] = []
     size = 0
     if not isinstance(calls, collections.abc.Iterable):
         raise TypeError(f"submit_many takes a list of calls, such as [add.call(1), add.call(2)], got {calls!r:.80}")
     for call in calls:
-        if not isinstance(call, apus.Call):
+        if not isinstance(call, Call):
             raise TypeError(f"submit_many takes calls, such as add.call(1), got {call!r:.80}")
         size += call.size
-        if len(batch) == _TASKS_AT_ONCE or batch and size > apus._BYTES_AT_ONCE:
-            handles += await _submit(client, batch)
+        if len(batch) == _BATCH_TASKS or batch and size > MAX_BATCH_BYTES:
+            handles += await _submit_batch(client, batch)
             batch, size = [], call.size
         batch.append(call)
-    return handles + await _submit(client, batch)
+    return handles + await _submit_batch(client, batch)
 
 
-async def _submit(client: apus._Steps, calls: list[apus.Call[R]]) -> list[apus.TaskHandle[R]]:
+async def _submit_batch(client: Operations, calls: list[Call[R]]) -> list[TaskHandle[R]]:
     """Raises `Refused` for the first one that is refused, and `Unavailable` if some find no room in time."""
     ids: dict[int, str] = {}
     left = {index: client._keyed(call.body) for index, call in enumerate(calls)}
-    pauses = apus._pauses(time.monotonic() + client.timeout)
+    pauses = backoff_delays(time.monotonic() + client.timeout)
     while left:
-        with apus._submitting(call.definition.name for call in calls) as headers:
-            answer = await client._ask("POST", "/api/tasks/batch", list(left.values()), headers=headers, wants={"results": list})
+        with submission_headers(call.definition.name for call in calls) as headers:
+            answer = await client._request("POST", "/api/tasks/batch", list(left.values()), headers=headers, required={"results": list})
         problem = None
         for index, told in zip(list(left), answer["results"]):
             if "id" in told:
@@ -46,9 +56,9 @@ async def _submit(client: apus._Steps, calls: list[apus.Call[R]]) -> list[apus.T
                 continue
             problem = told["error"]
             if problem["status"] < 500 and problem["status"] != 429:
-                raise apus.Refused(problem["status"], problem | {"detail": f"{calls[index]!r:.80}: {problem.get('detail')}"})
+                raise Refused(problem["status"], problem | {"detail": f"{calls[index]!r:.80}: {problem.get('detail')}"})
         if problem:
             if (pause := next(pauses, None)) is None:
-                raise apus.Unavailable(problem.get("detail"))
-            await client._rest(pause)
-    return [apus.TaskHandle(ids[index], call.definition) for index, call in enumerate(calls)]
+                raise Unavailable(problem.get("detail"))
+            await client._sleep(pause)
+    return [TaskHandle(ids[index], call.definition) for index, call in enumerate(calls)]

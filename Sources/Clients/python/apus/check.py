@@ -9,6 +9,7 @@ import typing
 
 import apus
 from apus import declare, modules
+from apus.registry import default_registry
 
 
 def add(parser: argparse.ArgumentParser) -> None:
@@ -25,14 +26,14 @@ def run(options: argparse.Namespace) -> int:
     """Exit codes are those of `declare`: 78 if the code cannot be imported, or contradicts itself."""
     try:
         left = modules.load(options.modules)
-        draft = declare.read(apus._default)
+        draft = declare.read(default_registry)
     except (modules.NotFound, ValueError) as error:
         return _complain(f"{error}")
     except Exception:  # noqa: BLE001  Whatever the modules raise.
         return _complain(f"the code cannot be imported\n{traceback.format_exc()}")
     client = _client(options)
     rows = [("type", "runs in", "policy", "fires")]
-    for name, definition in sorted(apus._default.definitions.items()):
+    for name, definition in sorted(default_registry.definitions.items()):
         if name == definition.name:
             rows.append((name, _place(definition), declare._summary(draft["types"][name]) or "-", _firing(definition, client)))
     widths = [max(len(row[column]) for row in rows) for column in range(3)]

@@ -6,23 +6,79 @@ An encoded value travels as `{"apus:encoded": BASE64}`. So any process can tell 
 from __future__ import annotations
 
 import base64
+import collections
 import collections.abc
 import fnmatch
 import json
 import typing
 
-import apus
+from apus.aliases import A
+from apus.encoding import to_json
+from apus.errors import Undecodable
+from apus.limits import BUILTIN_TASK_TYPES, ENCODED_MEMBER
+from apus.logs import log
 
-_Change = collections.abc.Callable[[bytes], bytes]
+if typing.TYPE_CHECKING:
+    from apus.context import Context
+
+
+def is_encoded(value: typing.Any) -> bool:
+    return isinstance(value, dict) and len(value) == 1 and ENCODED_MEMBER in value
+
+
+class PlainCodec:
+    """Leaves values as they are, until `use_codec` puts another one in its place."""
+
+    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+        """A payload, result or checkpoint as nodes get it."""
+        return value
+
+    def write_tasks(self, body: A, path: str = "/api/tasks") -> A:
+        """The same of all payloads in a request."""
+        return body
+
+    def read(self, value: typing.Any) -> typing.Any:
+        """Decodes what is encoded in a value, at any depth. What cannot be decoded stays."""
+        return value
+
+    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
+        """Raises `Undecodable` if `read` has left something."""
+        # Payloads that have gathered are encoded one by one.
+        if is_encoded(value) or isinstance(value, list) and any(map(is_encoded, value)):
+            raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
+        return value
+
+    def decoded(self, value: typing.Any, place: str) -> typing.Any:
+        return self.require_decoded(self.read(value), place)
+
+    def decode_context(self, context: Context) -> None:
+        """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
+        object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
+        object.__setattr__(context, "parents", self.read(context.parents))
+        object.__setattr__(context, "awaited", self.read(context.awaited))
+
+    def redact(self, reason: object) -> str:
+        """What nodes may hear of a reason that quotes a value."""
+        return f"{reason}"
+
+
+_installed_codec = PlainCodec()
+
+
+def current_codec() -> PlainCodec:
+    return _installed_codec
+
+
+_Transform = collections.abc.Callable[[bytes], bytes]
 #: Routes whose bodies have tasks. Those of subscriptions are left out: a node fills in their payloads.
-_ROUTES = ("/api/tasks", "/api/workflows", "/api/schedules")
+_ROUTES_WITH_TASKS = ("/api/tasks", "/api/workflows", "/api/schedules")
 #: Members of schedules, workflows and steps that have tasks.
-_WITH_TASKS = ("task", "tasks", "chain", "gather", "compensate", "on_success", "on_failure", "always")
+_MEMBERS_WITH_TASKS = ("task", "tasks", "chain", "gather", "compensate", "on_success", "on_failure", "always")
 #: The type of tasks that clients complete, and of signals. No node reads their values.
-_WAIT = "apus.wait"
+_WAIT_TYPE = "apus.wait"
 
 
-def use_codec(encode: _Change, decode: _Change, *, types: collections.abc.Iterable[str] = ("*",)) -> None:
+def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.Iterable[str] = ("*",)) -> None:
     """Has all clients and workers of this process encode what tasks carry: `apus.use_codec(zlib.compress, zlib.decompress)`.
 
     - `encode`: gets JSON as bytes, and returns any bytes. `decode` does the opposite.
@@ -36,17 +92,18 @@ def use_codec(encode: _Change, decode: _Change, *, types: collections.abc.Iterab
     sample = b'{"apus":"sample"}'
     if (back := decode(codec.encoded(sample))) != sample:
         raise ValueError(f"decode must undo encode: {sample!r} came back as {back!r:.80}")
-    apus._codec = codec
+    global _installed_codec  # noqa: PLW0603
+    _installed_codec = codec
 
 
-class _Unread(dict[str, str]):
+class _Undecoded(dict[str, str]):
     """An encoded value that `decode` has refused. A list of tasks may have it, a handler never gets it."""
 
     reason: str
 
 
-class Codec(apus._NoCodec):
-    def __init__(self, encode: _Change, decode: _Change, types: tuple[str, ...]) -> None:
+class Codec(PlainCodec):
+    def __init__(self, encode: _Transform, decode: _Transform, types: tuple[str, ...]) -> None:
         self.encode = encode
         self.decode = decode
         self.types = types
@@ -58,7 +115,7 @@ class Codec(apus._NoCodec):
         return bytes(data)
 
     def covers(self, task_type: typing.Any) -> bool:
-        if not isinstance(task_type, str) or task_type in apus._OF_NODES or task_type.startswith("apus.") and task_type != _WAIT:
+        if not isinstance(task_type, str) or task_type in BUILTIN_TASK_TYPES or task_type.startswith("apus.") and task_type != _WAIT_TYPE:
             return False
         return any(task_type == pattern or fnmatch.fnmatchcase(task_type, pattern) for pattern in self.types)
 
@@ -67,16 +124,16 @@ class Codec(apus._NoCodec):
             return self.write_tasks(value)
         if value is None or not self.covers(task_type):
             return value
-        return {apus._ENCODED: base64.b64encode(self.encoded(apus._json(value, place))).decode()}
+        return {ENCODED_MEMBER: base64.b64encode(self.encoded(to_json(value, place))).decode()}
 
-    def write_tasks(self, body: typing.Any, path: str = _ROUTES[0]) -> typing.Any:
+    def write_tasks(self, body: typing.Any, path: str = _ROUTES_WITH_TASKS[0]) -> typing.Any:
         path = path.partition("?")[0]
         if path.startswith("/api/signals/"):
-            return self.write(_WAIT, body, "value")
-        if not path.startswith(_ROUTES):
+            return self.write(_WAIT_TYPE, body, "value")
+        if not path.startswith(_ROUTES_WITH_TASKS):
             return body
         if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
-            return body | {"result": self.write(_WAIT, body["result"], "result")}
+            return body | {"result": self.write(_WAIT_TYPE, body["result"], "result")}
         if path.endswith("/retry") and body:
             raise ValueError("the codec needs the type of a task to encode its new payload: use client.retry")
         if isinstance(body, (list, tuple)):
@@ -91,28 +148,28 @@ class Codec(apus._NoCodec):
             raise ValueError(f"unique: nodes cannot fill in {key!r}, since the payload is encoded: give the key itself, or a function")
         return {
             name: self.write(task_type, value, "payload") if name in ("payload", "data")
-            else self.write_tasks(value) if name in _WITH_TASKS else value for name, value in body.items()}
+            else self.write_tasks(value) if name in _MEMBERS_WITH_TASKS else value for name, value in body.items()}
 
     def read(self, value: typing.Any) -> typing.Any:
-        if apus._is_encoded(value):
+        if is_encoded(value):
             try:
                 # What comes out is the user's own, and is not searched again.
-                return json.loads(self.decode(base64.b64decode(value[apus._ENCODED], validate=True)))
+                return json.loads(self.decode(base64.b64decode(value[ENCODED_MEMBER], validate=True)))
             except Exception as error:  # noqa: BLE001  `whole` raises it. Its text might quote what is secret.
-                unread = _Unread(value)
+                unread = _Undecoded(value)
                 unread.reason = type(error).__name__
                 return unread
         if isinstance(value, dict):
             return {name: self.read(inner) for name, inner in value.items()}
         return [self.read(inner) for inner in value] if isinstance(value, list) else value
 
-    def whole(self, value: typing.Any, place: str) -> typing.Any:
-        if isinstance(value, _Unread):
-            raise apus.Undecodable(f"the {place} cannot be decoded ({value.reason}): another codec or key has encoded it")
+    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
+        if isinstance(value, _Undecoded):
+            raise Undecodable(f"the {place} cannot be decoded ({value.reason}): another codec or key has encoded it")
         for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-            self.whole(inner, place)
+            self.require_decoded(inner, place)
         return value
 
-    def told(self, reason: object) -> str:
-        apus.log.warning("%s", reason)
+    def redact(self, reason: object) -> str:
+        log.warning("%s", reason)
         return "a value does not fit; the log of the worker says which, since a codec hides values from nodes"

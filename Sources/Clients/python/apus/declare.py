@@ -10,6 +10,8 @@ import typing
 
 import apus
 from apus import modules
+from apus.options import options_to_json
+from apus.registry import default_registry
 
 #: What may hold for all tasks of a type. The rest goes with each submission.
 _DEFAULTS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl")
@@ -38,7 +40,7 @@ def add(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     try:
         modules.load(options.modules)
-        draft = read(apus._default)
+        draft = read(default_registry)
     except (modules.NotFound, ValueError) as error:
         return _complain(f"{error}", _WRONG)
     except Exception:  # noqa: BLE001  Whatever the modules raise.
@@ -101,7 +103,7 @@ def parts(registry: apus.Registry) -> Parts:
     for task_type, definition in registry.definitions.items():
         # What is a function of the arguments can only be said by each submission.
         said = {name: value for name, value in definition.options.items() if not callable(value)}
-        draft["types"][task_type] = apus._options({name: value for name, value in said.items() if name in _DEFAULTS})
+        draft["types"][task_type] = options_to_json({name: value for name, value in said.items() if name in _DEFAULTS})
         if definition.name != task_type:
             continue
         queue = definition.queue
@@ -112,7 +114,7 @@ def parts(registry: apus.Registry) -> Parts:
             name = _name(task_type)
             if name in draft["schedules"]:
                 raise ValueError(f"two schedules are called {name!r}: that of {task_type!r}, and one before")
-            draft["schedules"][name] = definition.schedule | {"task": {"task_type": task_type, "payload": {}} | apus._options(rest)}
+            draft["schedules"][name] = definition.schedule | {"task": {"task_type": task_type, "payload": {}} | options_to_json(rest)}
     return draft
 
 

@@ -18,8 +18,6 @@ import json
 import typing
 import urllib.parse
 
-import apus
-from apus import outbox
 from django.db import close_old_connections, connections
 from django.tasks import TaskContext, TaskResult, TaskResultStatus
 from django.tasks.backends.base import BaseTaskBackend
@@ -28,6 +26,13 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
+
+import apus
+from apus import outbox
+from apus.codec import current_codec
+from apus.encoding import safe_text
+from apus.errors import RenamedFailure
+from apus.registry import default_registry
 
 _STATUSES = {"completed": "SUCCESSFUL", "processing": "RUNNING"} | dict.fromkeys(("failed", "cancelled", "expired"), "FAILED")
 _NAME_BYTES = 63
@@ -58,7 +63,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
     def validate_task(self, task: typing.Any) -> None:
         """Django calls this for each function that has `@task`: from then on a worker runs it."""
         super().validate_task(task)
-        if _type_of(task) not in apus._default.handlers:
+        if _type_of(task) not in default_registry.handlers:
             is_async = inspect.iscoroutinefunction(task.func)
             apus.task(_type_of(task))(self._run_async if is_async else self._run)
 
@@ -69,10 +74,10 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         options = {"priority": 5 + int(task.priority * (5 if task.priority > 0 else 4) / 100), "queue": task.queue_name} | self.options
         if task.run_after:
             options["run_at"] = task.run_after
-        call = apus._default.definition(_type_of(task)).call(options, (payload,), {})
+        call = default_registry.definition(_type_of(task)).call(options, (payload,), {})
         if self.outbox and not connections[self.outbox].get_autocommit():
             with connections[self.outbox].cursor() as cursor:
-                id = _BY_KEY + outbox.add(cursor, call.body)
+                id = _BY_KEY + outbox.insert_task(cursor, call.body)
         else:
             id = apus.submit_many([call])[0].id
         now = datetime.datetime.now(datetime.timezone.utc).isoformat()
@@ -95,7 +100,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             row = cursor.fetchone()
         if row:
             error = {"type": "apus.Refused", "message": row[2]} if row[1] else None
-            payload = apus._codec.opened(json.loads(row[0])["payload"], "payload")
+            payload = current_codec().decoded(json.loads(row[0])["payload"], "payload")
             return {"id": result_id, "status": "failed" if error else "pending", "payload": payload, "error": error}
         client, query = apus.Client(), {"text": key}
         while True:
@@ -139,7 +144,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         if isinstance(error, (apus.Failure, apus.Stopped)):
             raise error
         if error:
-            raise apus._Renamed(apus._text(error), type=f"{type(error).__module__}.{type(error).__qualname__}") from error
+            raise RenamedFailure(safe_text(error), type=f"{type(error).__module__}.{type(error).__qualname__}") from error
 
     def _run(self, payload: dict[str, typing.Any], context: apus.Context) -> typing.Any:
         close_old_connections()

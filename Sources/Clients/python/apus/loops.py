@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import collections.abc
 import contextlib
 import dataclasses
@@ -9,9 +10,14 @@ import json
 import time
 import typing
 
-import apus
+from apus.aliases import A
+from apus.context import Context, active_context
+from apus.encoding import to_json
+from apus.errors import Stopped, Unavailable
+from apus.limits import MAX_CHECKPOINT_BYTES
 
-A = typing.TypeVar("A")
+_FIRST_SAVE_SECONDS = 0.5
+_SAVE_INTERVAL_SECONDS = 0.05
 
 
 @typing.overload
@@ -29,14 +35,14 @@ def resume(rows: typing.Any, sums: dict[str, typing.Any] | None = None) -> typin
     A function may have several such loops, one after the other. They need the checkpoint: `save` is for functions without them. When the
     worker is to end the loop does, too, and its task goes on elsewhere.
     """
-    context = apus._attempted.get()
+    context = active_context.get()
     # Where no task runs, all share one.
     context = context if context.id else dataclasses.replace(context, _sums=[], _loop=[], _known={})
-    place = _Place(context, {} if sums is None else sums)
+    place = _LoopPosition(context, {} if sums is None else sums)
     return _resume_async(rows, place) if hasattr(rows, "__aiter__") else _resume(rows, place)
 
 
-def _resume(rows: collections.abc.Iterable[A], place: _Place) -> collections.abc.Iterator[A]:
+def _resume(rows: collections.abc.Iterable[A], place: _LoopPosition) -> collections.abc.Iterator[A]:
     with place:
         for row in rows if place.is_open else ():
             if place.is_new():
@@ -44,7 +50,7 @@ def _resume(rows: collections.abc.Iterable[A], place: _Place) -> collections.abc
                 place.leave()
 
 
-async def _resume_async(rows: collections.abc.AsyncIterable[A], place: _Place) -> collections.abc.AsyncIterator[A]:
+async def _resume_async(rows: collections.abc.AsyncIterable[A], place: _LoopPosition) -> collections.abc.AsyncIterator[A]:
     with place:
         if place.is_open:
             async for row in rows:
@@ -53,15 +59,15 @@ async def _resume_async(rows: collections.abc.AsyncIterable[A], place: _Place) -
                     place.leave()
 
 
-class _Place:
+class _LoopPosition:
     """How far a loop of `resume` is. The checkpoint has the number of the loop, of its rows that are done, and the sums of all loops so far."""
 
-    def __init__(self, context: apus.Context, sums: dict[str, typing.Any]) -> None:
+    def __init__(self, context: Context, sums: dict[str, typing.Any]) -> None:
         self.context = context
         self.sums = sums
         self.row = 0
 
-    def __enter__(self) -> _Place:
+    def __enter__(self) -> _LoopPosition:
         """When its first row is asked for."""
         context = self.context
         if context._loop:
@@ -78,7 +84,7 @@ class _Place:
             self.sums.clear()
             self.sums.update(kept[0])
         # What ends at once is not worth a request.
-        self.due = time.monotonic() + 2 * apus._LOOK
+        self.due = time.monotonic() + _FIRST_SAVE_SECONDS
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -93,12 +99,12 @@ class _Place:
         self.done = self.row
         self.context._known["place"] = self
         if self.context.is_stopping:
-            with contextlib.suppress(apus.Unavailable):
+            with contextlib.suppress(Unavailable):
                 self.context._save(self.checkpoint())
-            raise apus.Stopped("shutdown")
+            raise Stopped("shutdown")
         self.context.check()
         if self.context._lease and time.monotonic() > self.due:
-            self.due = time.monotonic() + apus._LOOK / 5
+            self.due = time.monotonic() + _SAVE_INTERVAL_SECONDS
             self.context._lease.keep(self.context._written(self.checkpoint()))
 
     def checkpoint(self) -> dict[str, typing.Any]:
@@ -106,8 +112,8 @@ class _Place:
         checkpoint: dict[str, typing.Any] = {"resume": [self.loop, self.done]}
         if any(self.context._sums):
             checkpoint["sums"] = self.context._sums
-        text = apus._json(checkpoint, "sums")
-        if len(text) > apus._CHECKPOINT_BYTES:
-            raise ValueError(f"the sums of apus.resume have {len(text)} bytes as JSON; a checkpoint may have {apus._CHECKPOINT_BYTES}")
+        text = to_json(checkpoint, "sums")
+        if len(text) > MAX_CHECKPOINT_BYTES:
+            raise ValueError(f"the sums of apus.resume have {len(text)} bytes as JSON; a checkpoint may have {MAX_CHECKPOINT_BYTES}")
         copy: dict[str, typing.Any] = json.loads(text)
         return copy

@@ -11,7 +11,7 @@ import stat
 import sys
 import threading
 
-import apus
+from apus.forks import fork_guard
 
 
 class NotFound(Exception):
@@ -86,7 +86,7 @@ def _opened() -> dict[object, str]:
     found: dict[object, str] = {
         thread: f"a thread ({thread.name!r})" for thread in threading.enumerate() if thread is not threading.main_thread()}
     # Those of clients are closed in each copy.
-    ours = {opened.fileno() for opened in apus._forks.sockets}
+    ours = {opened.fileno() for opened in fork_guard.sockets}
     for entry in os.listdir("/dev/fd"):
         try:
             status = os.fstat(int(entry))

@@ -6,16 +6,20 @@ A row is in one of three states. It is *ready*; it *rests* until `rests_until`, 
 
 from __future__ import annotations
 
+import collections
 import collections.abc
 import dataclasses
 import inspect
 import typing
 import uuid
 
-import apus
+from apus.codec import current_codec
+from apus.encoding import to_json
+from apus.errors import Refused
+from apus.tracing import submission_headers
 
 #: What a node takes.
-_PAYLOAD_BYTES = 1 << 20
+MAX_PAYLOAD_BYTES = 1 << 20
 _METADATA_ENTRIES = 16
 #: A relay that stands still for so long loses its turn. One request takes far less.
 _TURN_SECONDS = 60
@@ -79,14 +83,14 @@ def create_outbox(cursor: typing.Any) -> None:
 # In the transaction of the user
 
 
-def add(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
+def insert_task(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
     """Writes a row, and returns the idempotency key of its task."""
     key, statement = _insertion(cursor, body)
     _execute(cursor, *statement)
     return key
 
 
-async def add_async(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
+async def insert_task_async(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
     key, statement = _insertion(cursor, body)
     done = cursor.execute(*statement)
     if inspect.isawaitable(done):
@@ -97,21 +101,21 @@ async def add_async(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
 def _insertion(cursor: typing.Any, body: dict[str, typing.Any]) -> tuple[str, tuple[str, tuple[str | None, ...]]]:
     """What can be refused without a node is refused here, while the transaction can still be rolled back."""
     mark = _dialect(cursor).mark
-    body = apus._codec.write_tasks(body)
-    if (size := len(apus._json(body["payload"], "payload"))) > _PAYLOAD_BYTES:
-        raise apus.Refused(413, {"status": 413, "detail": f"a payload may have {_PAYLOAD_BYTES} bytes as JSON, this one has {size}"})
+    body = current_codec().write_tasks(body)
+    if (size := len(to_json(body["payload"], "payload"))) > MAX_PAYLOAD_BYTES:
+        raise Refused(413, {"status": 413, "detail": f"a payload may have {MAX_PAYLOAD_BYTES} bytes as JSON, this one has {size}"})
     for name in ("task_type", "ordering_key", "idempotency_key"):
         if not isinstance(body.get(name), (str, type(None))):
             raise TypeError(f"{name} must be a text, got {body[name]!r:.80}")
     body = {name: value for name, value in body.items() if value is not None or name not in ("idempotency_key", "ordering_key")}
-    with apus._submitting([body["task_type"]], are_declared=False) as headers:
+    with submission_headers([body["task_type"]], are_declared=False) as headers:
         metadata = body.get("metadata") or {}
         # Under a key of the user, the trace would make each repeat another request.
         if "traceparent" in headers and "idempotency_key" not in body and len(metadata) < _METADATA_ENTRIES:
             body["metadata"] = {"traceparent": headers["traceparent"]} | metadata
     key, ordering_key = f"{uuid.uuid4()}", body.pop("ordering_key", None)
     statement = f"INSERT INTO apus_outbox (key, ordering_key, task) VALUES ({mark}, {mark}, {mark})"
-    return body.get("idempotency_key", key), (statement, (key, ordering_key, apus._json(body).decode()))
+    return body.get("idempotency_key", key), (statement, (key, ordering_key, to_json(body).decode()))
 
 
 # In a relay
@@ -151,7 +155,7 @@ class Table:
             connection.commit()
             connection.autocommit = False
 
-    def _ask(self, *statement: typing.Any) -> list[tuple[typing.Any, ...]]:
+    def _request(self, *statement: typing.Any) -> list[tuple[typing.Any, ...]]:
         self.cursor.execute(*statement)
         return [tuple(row.values() if isinstance(row, dict) else row) for row in self.cursor.fetchall()]
 
@@ -164,14 +168,14 @@ class Table:
         if sql is _POSTGRESQL:
             # So the rows are read as of after the lock, and no serializable transaction of the user fails by a relay.
             self.cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
-            ((is_ours, _),) = self._ask(
+            ((is_ours, _),) = self._request(
                 "SELECT pg_try_advisory_xact_lock(x'61707573'::int, 'apus_outbox'::regclass::oid::int), "
                 f"set_config('idle_in_transaction_session_timeout', '{_TURN_SECONDS}s', true)")
             if not is_ours:
                 return None
         others = f"AND ordering_key NOT IN ({', '.join([sql.mark] * len(but))})" if but else ""
         # Always from the first row on: a transaction may commit long after those with greater ids.
-        return [Row(*row) for row in self._ask(f"""
+        return [Row(*row) for row in self._request(f"""
             SELECT id, key, ordering_key, task, tries FROM (
                 SELECT *, sum(size) OVER (ORDER BY id) - size AS size_before FROM (
                     SELECT id, key, ordering_key, task, tries, {sql.size} AS size FROM apus_outbox
@@ -194,7 +198,7 @@ class Table:
 
     def count(self) -> tuple[int, int]:
         """Rows that wait, and rows that are refused."""
-        ((rows, refused),) = self._ask("SELECT count(*) AS every, count(CASE WHEN is_refused THEN 1 END) AS refused FROM apus_outbox")
+        ((rows, refused),) = self._request("SELECT count(*) AS every, count(CASE WHEN is_refused THEN 1 END) AS refused FROM apus_outbox")
         self.connection.commit()
         return rows - refused, refused
 
@@ -210,7 +214,7 @@ class Table:
             # Relays that begin together would both find no table.
             self.cursor.execute("SELECT pg_advisory_xact_lock(x'61707573'::int, 0)")
             # Even an index that is there would wait for all open transactions of the user, and hold up later ones.
-            if self._ask("SELECT to_regclass('apus_outbox') IS NOT NULL") == [(True,)]:
+            if self._request("SELECT to_regclass('apus_outbox') IS NOT NULL") == [(True,)]:
                 self.connection.commit()
                 return
         create_outbox(self.cursor)

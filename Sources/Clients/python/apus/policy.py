@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import datetime
 import typing
 
-import apus
-
-_Duration = float | datetime.timedelta
+from apus.aliases import Duration
+from apus.options import options_to_json
 
 
 class Queue(str):
@@ -19,12 +17,12 @@ class Queue(str):
     def __new__(
         cls, name: str, *, concurrency: int | None = None, rate_limit: float | None = None, max_length: int | None = None,
         max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
-        timeout: _Duration | None = None, weight: int | None = None,
+        timeout: Duration | None = None, weight: int | None = None,
     ) -> Queue:
         made = super().__new__(cls, name)
         given = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
                  "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
-        made.settings = apus._options({setting: value for setting, value in given.items() if value is not None})
+        made.settings = options_to_json({setting: value for setting, value in given.items() if value is not None})
         return made
 
     @property
@@ -32,16 +30,16 @@ class Queue(str):
         return str(self)
 
 
-def exponential(base: _Duration = 1, *, max: _Duration = 3600, jitter: float = 0.2) -> dict[str, typing.Any]:
+def exponential(base: Duration = 1, *, max: Duration = 3600, jitter: float = 0.2) -> dict[str, typing.Any]:
     """For `retry`: a rest of `base` seconds, then twice as long each time, and `max` at most."""
-    return apus._options({"backoff": "exponential", "base": base, "max": max, "jitter": jitter})
+    return options_to_json({"backoff": "exponential", "base": base, "max": max, "jitter": jitter})
 
 
 def cron(expression: str, time_zone: str = "UTC", **options: typing.Any) -> dict[str, typing.Any]:
     """For `schedule`: `apus.cron("0 6 * * 1-5", "Europe/Zurich")`. `options` are other fields of schedules, such as `catch_up="one"`."""
-    return {"cron": expression, "time_zone": time_zone} | apus._options(options)
+    return {"cron": expression, "time_zone": time_zone} | options_to_json(options)
 
 
-def every(interval: _Duration, **options: typing.Any) -> dict[str, typing.Any]:
+def every(interval: Duration, **options: typing.Any) -> dict[str, typing.Any]:
     """For `schedule`: each so many seconds. `options` are as with `cron`."""
-    return apus._options({"interval": interval} | options)
+    return options_to_json({"interval": interval} | options)

@@ -17,7 +17,15 @@ import time
 import typing
 
 import apus
+from apus.encoding import one_line, to_json
+from apus.forks import STOP_SIGNALS
+from apus.limits import KEY_CONFLICT, MAX_BATCH_BYTES, MAX_KEY_SECONDS
+from apus.logs import log_to_stderr
 from apus.outbox import Row, Setback, Table
+from apus.transport.blocking import Transport
+from apus.transport.http import quote_header
+from apus.transport.nodes import backoff_delays
+from apus.worker.timing import TICK_SECONDS
 
 _ROWS_AT_ONCE = 1000
 #: After so many seconds a turn sends nothing more, so that what it has sent is deleted.
@@ -53,12 +61,12 @@ class Relay:
     ) -> None:
         if not 0 < interval <= 3600:
             raise ValueError(f"interval must be above 0 and at most 3600 seconds, got {interval!r}")
-        if not 1 <= key_window <= apus._LONGEST_KEY_WINDOW:
-            raise ValueError(f"key_window must be 1...{apus._LONGEST_KEY_WINDOW} seconds, got {key_window!r}")
+        if not 1 <= key_window <= MAX_KEY_SECONDS:
+            raise ValueError(f"key_window must be 1...{MAX_KEY_SECONDS} seconds, got {key_window!r}")
         self.interval = interval
         self.key_window = key_window
         self._connect = _connector(database)
-        self._nodes = apus._Nodes(nodes, token)
+        self._nodes = Transport(nodes, token)
         self._stop = threading.Event()
         #: Ordering keys with more rows than a turn can send. The next turn is for the rows behind them.
         self._crowded: set[str] = set()
@@ -114,7 +122,7 @@ class Relay:
         Raises `Unavailable` if nothing could be sent for `timeout` seconds, `Refused` if nodes do not take the token, and errors of the driver.
         """
         with self._table() as table:
-            pauses = apus._pauses(time.monotonic() + timeout)
+            pauses = backoff_delays(time.monotonic() + timeout)
             while True:
                 try:
                     has_more = self._turn(table)
@@ -123,11 +131,11 @@ class Relay:
                 except apus.Unavailable:
                     if (pause := next(pauses, None)) is None:
                         raise
-                    self._nodes.rest(pause)
+                    self._nodes.sleep(pause)
                     continue
                 if not has_more:
                     return sum(table.count())
-                pauses = apus._pauses(time.monotonic() + timeout)
+                pauses = backoff_delays(time.monotonic() + timeout)
 
     def retry(self) -> int:
         """Makes the rows ready that are refused or rest, and returns how many those are."""
@@ -146,7 +154,7 @@ class Relay:
         next row of that key goes once this one is accepted or refused for good.
         """
         left_out, self._crowded = self._crowded, set()
-        rows = table.take(_ROWS_AT_ONCE, apus._BYTES_AT_ONCE, left_out)
+        rows = table.take(_ROWS_AT_ONCE, MAX_BATCH_BYTES, left_out)
         lanes: dict[str | int, collections.deque[Row]] = {}
         for row in rows or ():
             lanes.setdefault(row.id if row.ordering_key is None else row.ordering_key, collections.deque()).append(row)
@@ -181,9 +189,9 @@ class Relay:
             # The transaction has committed, so its task is to wait for a worker that is still to be started.
             types = sorted({tasks[row].type for row in part if not tasks[row].type.startswith("apus.")})
             try:
-                results = self._nodes.once(
+                results = self._nodes.request_once(
                     "POST", "/api/tasks/batch", b"[" + b",".join(tasks[row].text for row in part) + b"]", _ANSWER_SECONDS,
-                    wants={"results": list}, headers={"Apus-Declared": ", ".join(map(apus._quoted, types))} if types else {})["results"]
+                    required={"results": list}, headers={"Apus-Declared": ", ".join(map(quote_header, types))} if types else {})["results"]
             except apus.Refused as error:
                 if error.status not in _BY_A_ROW:
                     raise
@@ -208,7 +216,7 @@ class Relay:
         more = {} if "idempotency_key" in task else {"idempotency_key": row.key, "idempotency_window": self.key_window}
         columns = {name: value for name, value in (more | {"ordering_key": row.ordering_key}).items() if value is not None and name not in task}
         text = (row.task if isinstance(row.task, bytes) else row.task.encode()).lstrip()
-        return _Task(task["task_type"], apus._json(columns)[:-1] + b"," + text[1:] if columns else text, has_key_of_row=bool(more))
+        return _Task(task["task_type"], to_json(columns)[:-1] + b"," + text[1:] if columns else text, has_key_of_row=bool(more))
 
 
 class _Task(typing.NamedTuple):
@@ -222,9 +230,9 @@ def _end(row: Row, task: _Task, result: dict[str, typing.Any]) -> Setback | None
         return None
     problem = result["error"]
     # Nobody else has this key: the row was accepted before, from a relay with another token or window.
-    if task.has_key_of_row and f"{problem.get('type')}".endswith(apus._KEY_CONFLICT):
+    if task.has_key_of_row and f"{problem.get('type')}".endswith(KEY_CONFLICT):
         return None
-    text = apus._line(apus.Refused(problem["status"], problem), 1000).replace("\0", "")
+    text = one_line(apus.Refused(problem["status"], problem), 1000).replace("\0", "")
     return Setback(text, None if problem["status"] in _WRONG else min(_LONGEST_REST, 0.25 * 2 ** min(row.tries, 10)))
 
 
@@ -238,7 +246,7 @@ def _log(rows: list[Row], ends: dict[int, Setback | None]) -> None:
 
 
 def _told(error: Exception) -> str:
-    text = f"{type(error).__name__}: {apus._line(error, 500)}"
+    text = f"{type(error).__name__}: {one_line(error, 500)}"
     is_missing = type(error).__name__ == "UndefinedTable" or "no such table" in text
     return text + (". `python -m apus relay --create` makes the table" if is_missing else "")
 
@@ -296,7 +304,7 @@ def run(options: argparse.Namespace) -> int:
                       key_window=options.key_window)
     except ValueError as error:
         return _complain(f"{error}", 2)
-    apus._log_to_stderr("INFO")
+    log_to_stderr("INFO")
     try:
         if options.create:
             with relay._table() as table:
@@ -311,18 +319,18 @@ def run(options: argparse.Namespace) -> int:
         return _complain(_told(error), _LATER)
 
     def hear(*_: object) -> None:
-        for number in apus._SIGNALS:
+        for number in STOP_SIGNALS:
             # A second signal ends it at once, which loses nothing.
             signal.signal(number, signal.SIG_DFL)
         relay.stop()
 
     # In a thread, since a signal handler must not take a lock that its own thread may hold.
     thread = relay.start()
-    for number in apus._SIGNALS:
+    for number in STOP_SIGNALS:
         signal.signal(number, hear)
     apus.log.info("the relay serves apus_outbox")
     while thread.is_alive():
-        thread.join(apus._LOOK)
+        thread.join(TICK_SECONDS)
     return 0
 
 

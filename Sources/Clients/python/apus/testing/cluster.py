@@ -10,6 +10,9 @@ import typing
 
 import apus
 from apus import declare
+from apus.codec import current_codec
+from apus.limits import BUILTIN_TASK_TYPES
+from apus.registry import default_registry
 
 from . import builtin_types
 from .problems import JSON, NotInMemory
@@ -44,7 +47,7 @@ class Cluster:
         #: Like `apus.task`: has a function run tasks of a type that others serve, or that is not to run as ever.
         self.task = self._substitutes.task
         of_nodes = builtin_types.registry(self._workflow_of, self._routes)
-        self._registries = [self._substitutes, *([worker] if worker else []), apus._default, of_nodes]
+        self._registries = [self._substitutes, *([worker] if worker else []), default_registry, of_nodes]
         self._declared: set[tuple[str, str]] = set()
         self._known_functions = 0
         #: For tests that submit or ask by themselves.
@@ -102,7 +105,7 @@ class Cluster:
     @property
     def tasks(self) -> list[JSON]:
         """All that came, in their order, as `GET /api/tasks/ID` tells them."""
-        return [apus._codec.read(json.loads(dumped(task.document()))) for task in self._tasks]
+        return [current_codec().read(json.loads(dumped(task.document()))) for task in self._tasks]
 
     @property
     def failures(self) -> list[Failure]:
@@ -118,7 +121,7 @@ class Cluster:
         """What was submitted of a function: calls that are equal to `resize.call(...)`. Of a type that is named: payloads."""
         definition = getattr(task, "definition", None)
         names = (definition.name, *definition.former) if definition else (task,)
-        payloads = [apus._codec.read(json.loads(known.spec.payload)) for known in self._tasks if known.spec.task_type in names]
+        payloads = [current_codec().read(json.loads(known.spec.payload)) for known in self._tasks if known.spec.task_type in names]
         return [apus.Call(definition, payload) for payload in payloads] if definition else payloads
 
     @property
@@ -143,10 +146,10 @@ class Cluster:
 
     def _declare(self) -> None:
         """What the code says of its types, queues and schedules holds, as after a deploy. Modules may still be imported."""
-        if self._known_functions == len(apus._default.definitions):
+        if self._known_functions == len(default_registry.definitions):
             return
-        self._known_functions = len(apus._default.definitions)
-        for kind, entries in declare.parts(apus._default).items():
+        self._known_functions = len(default_registry.definitions)
+        for kind, entries in declare.parts(default_registry).items():
             for name, body in entries.items():
                 if (kind, name) not in self._declared:
                     self._declared.add((kind, name))
@@ -154,12 +157,12 @@ class Cluster:
 
     def _known(self) -> collections.abc.Iterable[str]:
         """Types of tasks that can be submitted."""
-        return {*apus._OF_NODES, WAIT, *(name for registry in self._registries for name in registry.handlers)}
+        return {*BUILTIN_TASK_TYPES, WAIT, *(name for registry in self._registries for name in registry.handlers)}
 
     def _registry_of(self, task: Task) -> apus.Registry:
         name = task.spec.task_type
         # What a node runs itself never gets to a function of the code, though that may have such a name.
-        registries = [self._substitutes, self._registries[-1]] if name in apus._OF_NODES else self._registries
+        registries = [self._substitutes, self._registries[-1]] if name in BUILTIN_TASK_TYPES else self._registries
         found = next((registry for registry in registries if name in registry.handlers), None)
         if found:
             return found

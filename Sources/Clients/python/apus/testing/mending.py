@@ -62,7 +62,7 @@ def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str], *, is_nes
     workflow.tasks, workflow.failed_by, workflow.broken = steps, None, {}
     workflow.ended = [task for task in workflow.ended if task.role == "step" and task.id not in ids and task.id not in obsolete]
     for task in (root, *again):
-        _renew(ledger, task)
+        _reset(ledger, task)
         task.parents = {id: end for id, end in task.parents.items() if id not in ids}
         if task.spec.group:
             workflow.open[task.spec.group].add(task.id)
@@ -71,7 +71,7 @@ def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str], *, is_nes
         ledger.go_on(step)
 
 
-def _renew(ledger: Ledger, task: Task) -> None:
+def _reset(ledger: Ledger, task: Task) -> None:
     """A step that never started keeps its start time and its deadline, and an approval its `expires_in`."""
     had_turn, has_expired, expires, expiry = task.attempt > 0, task.status == "expired", task.expires, task.spec.expiry
     ledger.renew(task)

@@ -16,6 +16,8 @@ import typing
 
 import apus
 from apus import declare
+from apus.registry import default_registry
+from apus.worker.threaded import default_worker
 
 #: Where a checkout of Apus has the program, newest build first.
 _BUILDS = (".build/release-build/release/apus", ".build/release/apus", ".build/debug/apus")
@@ -72,8 +74,8 @@ class Node:
         else:
             raise RuntimeError(f"the node does not become ready:\n{self._log.read_text()}")
         self.client = apus.Client(self.url)
-        self._work = apus._worker(self.url, name="test", stop_seconds=5).running()
-        self._has_worker = bool(apus._default.handlers)
+        self._work = default_worker(self.url, name="test", stop_seconds=5).running()
+        self._has_worker = bool(default_registry.handlers)
 
     def _becomes_ready(self) -> bool:
         """False: it has ended, as it does if somebody has its port for gossip, which is one of UDP."""
@@ -91,7 +93,7 @@ class Node:
     def _declare(self) -> None:
         """What the code says of its types and queues holds, as after a deploy. No schedule fires in the middle of a test."""
         try:
-            self.client.call("PUT", "/api/apps/test", declare.parts(apus._default) | {"schedules": {}})
+            self.client.call("PUT", "/api/apps/test", declare.parts(default_registry) | {"schedules": {}})
         except apus.Refused as error:
             # Nodes of earlier versions know no apps.
             if error.status != 404:

@@ -12,6 +12,10 @@ import threading
 import typing
 
 import apus
+from apus.attempts import run_attempt
+from apus.worker.handler_loops import HandlerLoops
+from apus.worker.outcomes import Outcome
+from apus.worker.threaded import Running, ThreadDesk
 
 from .fields import rfc3339
 from .ledger import Ledger
@@ -86,7 +90,7 @@ class Runner:
         """An attempt that has begun: of a task, or of all those of a chunk. And what comes of it."""
         if id(registry) not in self._loops:
             self._lifespans.enter_context(registry._lifespan.enter())
-            self._loops[id(registry)] = apus._Loops(registry._lifespan)
+            self._loops[id(registry)] = HandlerLoops(registry._lifespan)
         leased: list[JSON] = [json.loads(dumped(task.leased)) for task in tasks]
         contexts = [self._context(each, task) for each, task in zip(leased, tasks)]
         self.contexts |= {task.id: context for task, context in zip(tasks, contexts)}
@@ -117,9 +121,9 @@ class Runner:
     def _ends(definition: apus.Definition, leased: JSON, context: apus.Context, loops: typing.Any) -> collections.abc.Iterable[typing.Any]:
         """What became of each task: its result, or an exception."""
         try:
-            result = definition.run(leased, context)
+            result = run_attempt(definition, leased, context)
             if inspect.isawaitable(result):
-                result = loops.run(result, apus._Running(context, apus._Desk("", 1), over_at=context.deadline))
+                result = loops.run(result, Running(context, ThreadDesk("", 1), over_at=context.deadline))
             return typing.cast(list[typing.Any], result) if definition.chunk else [_Returned(result)]
         except NotInMemory:
             raise
@@ -129,9 +133,9 @@ class Runner:
 
     def _take(self, task: Task, end: typing.Any, definition: apus.Definition, context: apus.Context) -> None:
         if isinstance(end, BaseException):
-            told = apus._Outcome.raised(task.id, end, definition.final)
+            told = Outcome.raised(task.id, end, definition.final)
         else:
-            told = apus._Outcome.returned("", end.value if isinstance(end, _Returned) else end)
+            told = Outcome.returned("", end.value if isinstance(end, _Returned) else end)
         text = told.end.decode()
         outcome = json.loads(f"{{{text}}}")
         if context.stopped == "timeout":

@@ -10,8 +10,8 @@ import time
 import typing
 import unittest.mock
 
-import apus
-from apus import batches, streams, workflows
+from apus import batches, operations, workflows
+from apus.transport import blocking, nodes, streams
 
 Answer = collections.abc.Callable[[str, str, "bytes | None", str], tuple[int, bytes]]
 URL = "http://memory.invalid"
@@ -38,40 +38,39 @@ class Transport:
 
     def __init__(self, answer: Answer) -> None:
         clock = _Clock()
-        library = typing.cast(typing.Any, apus)
-        once_there = library._Nodes.once
+        once_there = blocking.Transport.request_once
 
         def is_of_worker(nodes: typing.Any, path: str) -> bool:
             """One that is at work in this process has a real node."""
             return path.startswith("/api/leases") and nodes.addresses[0].host not in URL
 
-        def read(nodes: typing.Any, path: str, answered: tuple[int, bytes], wants: dict[str, type] | None) -> typing.Any:
+        def read(nodes: typing.Any, path: str, answered: tuple[int, bytes], required: dict[str, type] | None) -> typing.Any:
             status, text = answered
             _, _, wait = path.partition("?wait=")
             if wait and status < 300:
                 # Nothing more can happen meanwhile. A client that waits on finds at the next look that its time is over.
                 clock.wait(float(wait))
-            return nodes.read(nodes.current, status, "1" if status == 503 else None, text, wants)
+            return nodes.read(nodes.current, status, "1" if status == 503 else None, text, required)
 
-        def once(
-            nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, wants: dict[str, type] | None = None,
+        def request_once(
+            nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
             if is_of_worker(nodes, path):
-                return once_there(nodes, method, path, body, timeout, wants=wants, headers=headers)
-            return read(nodes, path, answer(method, path, body, (headers or {}).get("Content-Type", "")), wants)
+                return once_there(nodes, method, path, body, timeout, required=required, headers=headers)
+            return read(nodes, path, answer(method, path, body, (headers or {}).get("Content-Type", "")), required)
 
         async def once_async(
-            nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, wants: dict[str, type] | None = None,
+            nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
             request = method, path, body, (headers or {}).get("Content-Type", "")
             if threading.current_thread() is threading.main_thread():
-                return read(nodes, path, answer(*request), wants)
+                return read(nodes, path, answer(*request), required)
             # A function on the loop of all others must not hold it up while it waits for one of them.
-            return read(nodes, path, await asyncio.to_thread(answer, *request), wants)
+            return read(nodes, path, await asyncio.to_thread(answer, *request), required)
 
-        reason_there = library._Steps._reason
+        reason_there = operations.Operations._reason
 
         async def reason(steps: typing.Any, id: str) -> str:
             said = str(await reason_there(steps, id))
@@ -81,12 +80,12 @@ class Transport:
             clock.wait(seconds)
 
         self._patches: list[typing.Any] = [
-            *(unittest.mock.patch.object(module, "time", clock) for module in (library, streams, batches, workflows)),
-            unittest.mock.patch.object(library._Steps, "_reason", reason),
-            unittest.mock.patch.object(library._Nodes, "once", once),
-            unittest.mock.patch.object(library._Nodes, "rest", staticmethod(clock.wait)),
-            unittest.mock.patch.object(library._AsyncNodes, "once", once_async),
-            unittest.mock.patch.object(library._AsyncNodes, "rest", staticmethod(rest_async)),
+            *(unittest.mock.patch.object(module, "time", clock) for module in (operations, nodes, blocking, streams, batches, workflows)),
+            unittest.mock.patch.object(operations.Operations, "_reason", reason),
+            unittest.mock.patch.object(blocking.Transport, "request_once", request_once),
+            unittest.mock.patch.object(blocking.Transport, "sleep", staticmethod(clock.wait)),
+            unittest.mock.patch.object(streams.AsyncTransport, "request_once", once_async),
+            unittest.mock.patch.object(streams.AsyncTransport, "sleep", staticmethod(rest_async)),
             unittest.mock.patch.dict(os.environ, {"APUS_URL": os.environ.get("APUS_URL") or URL}),
         ]
 

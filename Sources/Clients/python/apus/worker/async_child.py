@@ -12,8 +12,15 @@ import signal
 import typing
 
 import apus
-from apus import frames, process
-from apus.page import Page
+from apus.attempts import run_attempt
+from apus.progress import LeaseHandle, ProgressSender
+from apus.registry import default_registry
+from apus.transport.blocking import Transport
+from apus.worker import frames, process
+from apus.worker.handler_loops import HandlerLoops
+from apus.worker.outcomes import Outcome
+from apus.worker.page import Page
+from apus.worker.timing import EXIT_SECONDS, TICK_SECONDS
 
 
 class AsyncChild:
@@ -21,25 +28,25 @@ class AsyncChild:
         self.line = line
         self.page = page
         self.settings = settings
-        self.loops = apus._Loops(apus._default._lifespan)
+        self.loops = HandlerLoops(default_registry._lifespan)
         #: For functions that say `runs="thread"`.
         self.threads = concurrent.futures.ThreadPoolExecutor(settings["async_slots"], "apus-handler")
         self.client = apus.Client(*settings["nodes"])
-        self.herald = apus._Herald(apus._Nodes(settings["nodes"]))
+        self.herald = ProgressSender(Transport(settings["nodes"]))
         self.running: dict[str, tuple[apus.Context, asyncio.Task[None]]] = {}
 
     def run(self) -> None:
         signal.signal(signal.SIGTERM, self.hear)
         process.die_with_keeper()
-        with apus._default._lifespan.enter():
+        with default_registry._lifespan.enter():
             self.loop = self.loops.free()
             self.line.send(frames.READY, str(os.getpid()).encode())
             self.serve()
-            self.loops.end(apus._LAST_SECONDS)
+            self.loops.end(EXIT_SECONDS)
 
     def serve(self) -> None:
         while True:
-            if not self.line.buffer and not select.select([self.line.socket], [], [], apus._LOOK)[0]:
+            if not self.line.buffer and not select.select([self.line.socket], [], [], TICK_SECONDS)[0]:
                 if self.running:
                     self.loops.look()
                     self.page.is_blocked = self.loop.is_blocked
@@ -64,8 +71,8 @@ class AsyncChild:
     # On the loop
 
     def start(self, leases: list[str], task: dict[str, typing.Any]) -> None:
-        definition = apus._default.definition(task["task_type"])
-        lease = None if definition.chunk else apus._Lease(leases[0], self.herald)
+        definition = default_registry.definition(task["task_type"])
+        lease = None if definition.chunk else LeaseHandle(leases[0], self.herald)
         context = apus.Context._of(task, _lease=lease, _client=self.client, _is_stopping=lambda: self.page.is_stopping)
         work = asyncio.get_running_loop().create_task(
             self.attempt(leases, task, context, definition), name=f"the handler of {context.task_type!r} (task {context.id})")
@@ -80,14 +87,14 @@ class AsyncChild:
     async def attempt(self, leases: list[str], task: dict[str, typing.Any], context: apus.Context, definition: apus.Definition) -> None:
         try:
             if definition.is_async:
-                result = await definition.run(task, context)
+                result = await run_attempt(definition, task, context)
             else:
-                result = await asyncio.get_running_loop().run_in_executor(self.threads, definition.run, task, context)
+                result = await asyncio.get_running_loop().run_in_executor(self.threads, run_attempt, definition, task, context)
                 result = await result if inspect.isawaitable(result) else result
             outcomes = process.returned(leases, definition, result, self.settings["app"])
         except BaseException as error:  # noqa: BLE001  Whatever a handler does, its task has an end.
             told = apus.Stopped(context.stopped) if context.stopped else error
-            outcomes = [apus._Outcome.raised(lease, told, definition.final, self.settings["app"]) for lease in leases]
+            outcomes = [Outcome.raised(lease, told, definition.final, self.settings["app"]) for lease in leases]
         for lease in leases:
             del self.running[lease]
         self.line.send(frames.OUTCOMES, b"".join(frames.Ending(outcome.lease, outcome.is_retryable, 0, outcome.end).write() for outcome in outcomes))

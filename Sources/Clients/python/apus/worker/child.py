@@ -15,8 +15,16 @@ import time
 import typing
 
 import apus
-from apus import frames, process
-from apus.page import REASONS, Page
+from apus.attempts import run_attempt
+from apus.encoding import to_json
+from apus.forks import ProcessLocal
+from apus.progress import LeaseHandle, ProgressSender
+from apus.registry import default_registry
+from apus.transport.blocking import Transport
+from apus.worker import frames, process
+from apus.worker.exiting import exit_now
+from apus.worker.outcomes import Outcome
+from apus.worker.page import REASONS, Page
 
 
 class _Flag:
@@ -42,7 +50,7 @@ class _Flag:
 class _Herald:
     """Tells how far an attempt is without a thread, and without a system call: the keeper looks at the page."""
 
-    def __init__(self, nodes: apus._Nodes, page: Page) -> None:
+    def __init__(self, nodes: Transport, page: Page) -> None:
         self.nodes = nodes
         self.page = page
         self.lease = ""
@@ -52,10 +60,10 @@ class _Herald:
         if lease != self.lease:
             self.lease, self.news = lease, {}
         self.news |= news
-        self.page.tell(lease.encode() + b" " + apus._json(self.news))
+        self.page.tell(lease.encode() + b" " + to_json(self.news))
 
 
-class Child(apus._Owned):
+class Child(ProcessLocal):
     def __init__(self, line: frames.Channel, page: Page, claims: frames.Claims, settings: process.Settings) -> None:
         self.line = line
         self.claims = claims
@@ -66,10 +74,10 @@ class Child(apus._Owned):
         self.count = 0
         self.context: apus.Context | None = None
         self.client = apus.Client(*settings["nodes"])
-        self.herald = typing.cast(apus._Herald, _Herald(apus._Nodes(settings["nodes"]), page))
+        self.herald = typing.cast(ProgressSender, _Herald(Transport(settings["nodes"]), page))
         super().__init__()
 
-    def _renew(self) -> None:
+    def _reset(self) -> None:
         """Processes that handlers make are ordinary ones, which end by signals."""
         if os.getpid() != self.process:
             for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -78,7 +86,7 @@ class Child(apus._Owned):
     def run(self) -> None:
         signal.signal(signal.SIGTERM, self.hear)
         process.die_with_keeper()
-        with apus._default._lifespan.enter():
+        with default_registry._lifespan.enter():
             self.had_processes = _has_processes()
             self.line.send(frames.READY, str(self.process).encode())
             self.serve()
@@ -117,9 +125,9 @@ class Child(apus._Owned):
         seconds = time.perf_counter() - begin
         return b"".join(frames.Ending(outcome.lease, outcome.is_retryable, seconds, outcome.end).write() for outcome in outcomes)
 
-    def call(self, leases: list[str], task: dict[str, typing.Any]) -> list[apus._Outcome]:
-        definition = apus._default.definition(task["task_type"])
-        lease = None if definition.chunk else apus._Lease(leases[0], self.herald)
+    def call(self, leases: list[str], task: dict[str, typing.Any]) -> list[Outcome]:
+        definition = default_registry.definition(task["task_type"])
+        lease = None if definition.chunk else LeaseHandle(leases[0], self.herald)
         context = apus.Context._of(task, _lease=lease, _client=self.client, _stop=_Flag(), _is_stopping=lambda: self.page.is_stopping)
         self.count += 1
         try:
@@ -128,21 +136,21 @@ class Child(apus._Owned):
                 self.context = context
                 if self.page.ordered()[0] == self.count:
                     self.hear()
-                result = definition.run(task, context)
+                result = run_attempt(definition, task, context)
                 if inspect.isawaitable(result):
                     result = asyncio.run(_awaited(result))
             finally:
                 self.context = None
         except BaseException as error:  # noqa: BLE001  Whatever a handler does, its task has an end.
             self.leave_copy(error)
-            return [apus._Outcome.raised(lease, error, definition.final, self.settings["app"]) for lease in leases]
+            return [Outcome.raised(lease, error, definition.final, self.settings["app"]) for lease in leases]
         self.leave_copy(None)
         return process.returned(leases, definition, result, self.settings["app"])
 
     def leave_copy(self, error: BaseException | None) -> None:
         """Ends a copy of this process that the handler has made, and forgotten: how the attempt has ended is told by the first one."""
         if os.getpid() != self.process:
-            apus._exit(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)
+            exit_now(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)
 
     def hear(self, *_: typing.Any) -> None:
         if os.getppid() != self.settings["keeper"]:

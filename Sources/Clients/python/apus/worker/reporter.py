@@ -13,8 +13,11 @@ import time
 import typing
 
 import apus
-from apus.answers import Answer, read_verdicts
-from apus.nodes import Link
+from apus.limits import MAX_BATCH_BYTES, MAX_BATCH_OUTCOMES
+from apus.transport.link import Link
+from apus.transport.nodes import NodeList
+from apus.worker.answers import Answer, read_verdicts
+from apus.worker.outcomes import Outcome
 
 log = logging.getLogger("apus")
 
@@ -25,12 +28,12 @@ _QUICK = 0.005
 class Reporter:
     """Most outcomes go with the next request for work. While that waits they are told alone."""
 
-    def __init__(self, nodes: apus._Addresses) -> None:
+    def __init__(self, nodes: NodeList) -> None:
         self.nodes = nodes
         self.link = Link(nodes)
-        self.untold: collections.deque[apus._Outcome] = collections.deque()
+        self.untold: collections.deque[Outcome] = collections.deque()
         #: One of them was refused, and the others were not: each goes by itself.
-        self.alone: collections.deque[apus._Outcome] = collections.deque()
+        self.alone: collections.deque[Outcome] = collections.deque()
         #: Leases whose outcomes are on their way, alone.
         self.telling: set[str] = set()
         #: From when on they are told alone.
@@ -44,7 +47,7 @@ class Reporter:
         """They are held until a node has their outcomes."""
         return [*self.telling, *(outcome.lease for outcome in (*self.alone, *self.untold))]
 
-    def add(self, outcome: apus._Outcome) -> None:
+    def add(self, outcome: Outcome) -> None:
         self.untold.append(outcome)
         if self.due < math.inf:
             self.news.set()
@@ -55,7 +58,7 @@ class Reporter:
         if self.untold:
             self.news.set()
 
-    def refused(self, outcomes: list[apus._Outcome], error: apus.Refused) -> None:
+    def refused(self, outcomes: list[Outcome], error: apus.Refused) -> None:
         """The task has to end all the same."""
         log.error("outcomes were refused: %s", error)
         if len(outcomes) == 1:
@@ -63,22 +66,22 @@ class Reporter:
         self.alone.extend(outcomes)
         self.news.set()
 
-    def put_back(self, outcomes: collections.abc.Iterable[apus._Outcome]) -> None:
+    def put_back(self, outcomes: collections.abc.Iterable[Outcome]) -> None:
         """They did not get there."""
         self.untold.extendleft(reversed(list(outcomes)))
 
-    def take(self) -> list[apus._Outcome]:
+    def take(self) -> list[Outcome]:
         """As many as one request may bring."""
-        taken: list[apus._Outcome] = []
+        taken: list[Outcome] = []
         size = 0
-        while self.untold and len(taken) < apus._OUTCOMES_AT_ONCE:
+        while self.untold and len(taken) < MAX_BATCH_OUTCOMES:
             size += len(self.untold[0].end)
-            if taken and size > apus._BYTES_AT_ONCE:
+            if taken and size > MAX_BATCH_BYTES:
                 break
             taken.append(self.untold.popleft())
         return taken
 
-    def judge(self, outcomes: list[apus._Outcome], verdicts: list[dict[str, typing.Any]]) -> None:
+    def judge(self, outcomes: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> None:
         """What no node could take is told again."""
         self.untold.extend(outcome for outcome, verdict in zip(outcomes, verdicts) if verdict["error"])
 
@@ -99,13 +102,13 @@ class Reporter:
                     await asyncio.sleep(pause * random.uniform(0.5, 1))
                     pause = min(2, pause * 2)
 
-    async def tell(self, outcomes: list[apus._Outcome]) -> bool:
+    async def tell(self, outcomes: list[Outcome]) -> bool:
         """False: no node can take them now."""
         leases = {outcome.lease for outcome in outcomes}
         self.telling |= leases
         try:
             body = b"[" + b",".join(outcome.text for outcome in outcomes) + b"]"
-            verdicts = await self.link.ask("/api/leases/outcomes", body, 30, read_verdicts)
+            verdicts = await self.link.post("/api/leases/outcomes", body, 30, read_verdicts)
             self.judge(outcomes, verdicts)
             return not any(verdict["error"] for verdict in verdicts)
         except apus.Unavailable as error:
@@ -136,4 +139,4 @@ class Reporter:
         while tries and (outcomes := self.take()):
             tries -= not await self.tell(outcomes)
         with contextlib.suppress(apus.Refused, apus.Unavailable):
-            await self.link.ask("/api/leases", farewell, 5, Answer.read)
+            await self.link.post("/api/leases", farewell, 5, Answer.read)

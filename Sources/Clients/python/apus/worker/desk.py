@@ -13,12 +13,15 @@ import time
 import typing
 
 import apus
-from apus import frames
-from apus.answers import Answer
-from apus.crew import Process
-from apus.nodes import Cut, Link
-from apus.process import Serving
-from apus.reporter import Reporter
+from apus.encoding import to_json
+from apus.transport.link import Abandoned, Link
+from apus.transport.nodes import NodeList
+from apus.worker import frames
+from apus.worker.answers import Answer
+from apus.worker.crew import Process
+from apus.worker.outcomes import Outcome, error_document
+from apus.worker.process import Serving
+from apus.worker.reporter import Reporter
 
 log = logging.getLogger("apus")
 
@@ -59,7 +62,7 @@ class Desk:
     """One worker, as the cluster sees it. Its places are processes; one with a loop has many."""
 
     def __init__(
-        self, name: str, serving: Serving, slots: int, queues: list[str], lease_seconds: float, nodes: apus._Addresses, about: dict[str, str],
+        self, name: str, serving: Serving, slots: int, queues: list[str], lease_seconds: float, nodes: NodeList, about: dict[str, str],
     ) -> None:
         self.name = name
         self.is_async = serving["is_async"]
@@ -133,7 +136,7 @@ class Desk:
                 # Near the median: one that the processor was taken from says little.
                 pace = self.paces.get(attempt.task_type, ending.seconds)
                 self.paces[attempt.task_type] = pace * (1.2 if ending.seconds > pace else 0.8)
-                self.finish(attempt, apus._Outcome(ending.lease, ending.end, ending.is_retryable))
+                self.finish(attempt, Outcome(ending.lease, ending.end, ending.is_retryable))
         if kind == frames.LAST:
             self.take_back(process)
         if kind == frames.OUTCOMES and not process.is_leaving:
@@ -161,15 +164,15 @@ class Desk:
             holding = [lease for lease, attempt in self.running.items() if not attempt.is_lost]
             holding += self.reporter.leases
             wait = 0 if self.heard_at < 0 else 1 if outcomes or self.is_stopping else 20 if self.room else 5
-            request = apus._json({
+            request = to_json({
                 "worker": self.name, "task_types": self.types, "queues": self.queues, "wait": wait, "lease_seconds": self.lease_seconds,
                 "max": 0 if self.is_stopping else len(holding) + self.room, "holding": holding})
             if outcomes:
                 request = request[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
             self.reporter.wait_for(time.monotonic())
             try:
-                answer = await self.asking.ask("/api/leases", request, wait + 10, Answer.read)
-            except Cut:
+                answer = await self.asking.post("/api/leases", request, wait + 10, Answer.read)
+            except Abandoned:
                 self.reporter.put_back(outcomes)
                 continue
             except apus.Refused as error:
@@ -226,7 +229,7 @@ class Desk:
         process = attempt.process
         if process is None:
             self.waiting.remove(attempt)
-            self.finish(attempt, apus._Outcome.released(attempt.lease))
+            self.finish(attempt, Outcome.released(attempt.lease))
         else:
             self.interrupt(process, attempt)
 
@@ -240,18 +243,18 @@ class Desk:
     def stop(self, at: float) -> None:
         self.stop_at = at
         # What may be on its way in an answer is given to others at once: the next request does not name it.
-        self.asking.cut()
+        self.asking.abandon()
 
     # Telling
 
-    def finish(self, attempt: Attempt, outcome: apus._Outcome) -> None:
+    def finish(self, attempt: Attempt, outcome: Outcome) -> None:
         """The attempt has ended, and this is what is told of it: the first that is said."""
         if self.running.pop(attempt.lease, None) is None:
             return
-        if outcome.end == apus._Outcome.released("").end and attempt.reason == "timeout":
+        if outcome.end == Outcome.released("").end and attempt.reason == "timeout":
             reason = f"its time was up after {attempt.end - attempt.begun:g} s"
             log.warning("%s: %s", attempt.name, reason)
-            outcome = apus._Outcome.failed(attempt.lease, apus._failure("timeout", reason))
+            outcome = Outcome.failed(attempt.lease, error_document("timeout", reason))
         self.ended[attempt.task_type, outcome.end[1:outcome.end.index(b'"', 1)].decode()] += 1
         self.reporter.add(outcome)
         self.latest.discard(attempt.lease)
@@ -260,7 +263,7 @@ class Desk:
 
     async def leave(self) -> None:
         farewell = {"worker": self.name, "task_types": self.types, "max": 0, "holding": [], "wait": 0}
-        await self.reporter.leave(apus._json(farewell))
+        await self.reporter.leave(to_json(farewell))
 
 
 class ChunkDesk(Desk):

@@ -7,12 +7,14 @@ import contextlib
 import math
 import typing
 
-import apus
+from apus.aliases import A
+from apus.errors import Unavailable
+from apus.forks import fork_guard
+from apus.transport.http import Address, Response, ResponseParser, request_head, tls_context
+from apus.transport.nodes import NodeList
 
-A = typing.TypeVar("A")
 
-
-class Cut(Exception):
+class Abandoned(Exception):
     """The answer is not wanted any more."""
 
 
@@ -20,12 +22,14 @@ class _Exchange(asyncio.Protocol):
     """One connection, which has one question at a time."""
 
     def __init__(self) -> None:
-        self.reader = apus._Reader("POST")
-        self.answer: asyncio.Future[apus._Answer] | None = None
+        self.reader = ResponseParser("POST")
+        self.answer: asyncio.Future[Response] | None = None
         self.is_closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = typing.cast(asyncio.Transport, transport)
+        if opened := getattr(transport.get_extra_info("socket"), "_sock", None):
+            fork_guard.sockets.add(opened)
 
     def connection_lost(self, error: Exception | None) -> None:
         self.is_closed = True
@@ -45,7 +49,7 @@ class _Exchange(asyncio.Protocol):
         except ConnectionError as error:
             return self.answer.set_exception(error)
         if answer:
-            self.reader = apus._Reader("POST")
+            self.reader = ResponseParser("POST")
             self.is_closed = self.is_closed or answer.is_last
             self.answer.set_result(answer)
 
@@ -53,19 +57,19 @@ class _Exchange(asyncio.Protocol):
 class Link:
     """One connection to the current node, for one purpose."""
 
-    def __init__(self, nodes: apus._Addresses, headers: dict[str, str] | None = None) -> None:
+    def __init__(self, nodes: NodeList, headers: dict[str, str] | None = None) -> None:
         self.nodes = nodes
         self.headers = headers
         self.exchange: _Exchange | None = None
         self.node = -1
         self.is_cut = False
         #: Of the last request, which the next one often has, too.
-        self.head: tuple[apus._Address | None, str, bytes] = None, "", b""
+        self.head: tuple[Address | None, str, bytes] = None, "", b""
         #: When the answer has to be there. One timer looks after all of them.
         self.deadline = math.inf
         self.timer: asyncio.TimerHandle | None = None
 
-    def say(self, headers: dict[str, str]) -> None:
+    def set_headers(self, headers: dict[str, str]) -> None:
         """With each request from now on."""
         self.headers, self.head = headers, (None, "", b"")
 
@@ -77,12 +81,12 @@ class Link:
         elif self.deadline < math.inf:
             self.timer = loop.call_later(1, self.look)
 
-    def request(self, address: apus._Address, path: str, body: bytes) -> bytes:
+    def request(self, address: Address, path: str, body: bytes) -> bytes:
         if self.head[:2] != (address, path):
-            self.head = address, path, apus._head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
+            self.head = address, path, request_head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
         return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self.head[2], len(body), body)
 
-    async def ask(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
+    async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
         """Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help.
 
         `read` makes something of the answer. It raises a `ValueError` if that is not what a node says.
@@ -96,10 +100,10 @@ class Link:
             if exchange is None or exchange.is_closed or self.node != node:
                 self.close()
                 _, exchange = await asyncio.wait_for(loop.create_connection(
-                    _Exchange, address.host, address.port, ssl=apus._tls() if address.is_secure else None), min(timeout, 10))
+                    _Exchange, address.host, address.port, ssl=tls_context() if address.is_secure else None), min(timeout, 10))
                 self.exchange, self.node = exchange, node
             if self.is_cut:
-                raise Cut
+                raise Abandoned
             if exchange.is_closed:
                 raise ConnectionResetError("it has closed the connection")
             answer = exchange.answer = loop.create_future()
@@ -110,7 +114,7 @@ class Link:
         except (OSError, asyncio.TimeoutError) as error:
             self.close()
             self.nodes.fail(node)
-            raise apus.Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from None
+            raise Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from None
         except BaseException:
             # Nobody may get the answer that is still to come.
             self.close()
@@ -122,13 +126,13 @@ class Link:
                 return read(text.decode())
         self.nodes.read(node, status, retry_after, text, None)
         self.nodes.fail(node)
-        raise apus.Unavailable(f"{address.name} has given an answer that no node gives: {text[:200]!r}")
+        raise Unavailable(f"{address.name} has given an answer that no node gives: {text[:200]!r}")
 
-    def cut(self) -> None:
+    def abandon(self) -> None:
         """Whoever waits for an answer goes on at once."""
         self.is_cut = True
         if self.exchange and self.exchange.answer and not self.exchange.answer.done():
-            self.exchange.answer.set_exception(Cut())
+            self.exchange.answer.set_exception(Abandoned())
 
     def close(self) -> None:
         if self.exchange:

@@ -16,18 +16,18 @@ import sys
 import time
 import typing
 
-from apus import frames, process
-from apus.page import REASONS, Page
+from apus.worker import frames, process
+from apus.worker.page import REASONS, Page
 
 if typing.TYPE_CHECKING:
-    from apus.desk import Desk
+    from apus.worker.desk import Desk
 
 log = logging.getLogger("apus")
 
 #: Of `prctl`: orphans of this process's children become its own, as if it were process 1.
 _PR_SET_CHILD_SUBREAPER = 36
 _BEGIN = "import json, sys; sys.path[:] = (settings := json.loads(sys.argv[5]))['path']; " \
-    "from apus.process import begin; begin(sys.argv[1], *map(int, sys.argv[2:5]), settings)"
+    "from apus.worker.process import begin; begin(sys.argv[1], *map(int, sys.argv[2:5]), settings)"
 
 
 class Death(typing.NamedTuple):

@@ -17,14 +17,20 @@ import sys
 import time
 
 import apus
-from apus import frames
-from apus.crew import Crew, Process
-from apus.desk import Attempt, ChunkDesk, Desk
-from apus.files import Files
-from apus.health import Probes
-from apus.nodes import Link
-from apus.process import TEMPLATE, Imported
-from apus.state import State
+from apus.transport.http import quote_header
+from apus.transport.link import Link
+from apus.transport.nodes import NodeList
+from apus.worker import frames
+from apus.worker.crew import Crew, Process
+from apus.worker.desk import Attempt, ChunkDesk, Desk
+from apus.worker.exiting import exit_now
+from apus.worker.files import Files
+from apus.worker.health import Probes
+from apus.worker.outcomes import Outcome, error_document
+from apus.worker.process import TEMPLATE, Imported
+from apus.worker.state import State
+from apus.worker.threaded import warn_of_undeclared_schedules
+from apus.worker.timing import DRAINING_MESSAGE, EXIT_ALL_STUCK, FINAL_REQUEST_SECONDS
 
 log = logging.getLogger("apus")
 
@@ -61,7 +67,7 @@ class Options:
 class Keeper:
     def __init__(self, options: Options) -> None:
         self.options = options
-        self.nodes = apus._Addresses(options.nodes)
+        self.nodes = NodeList(options.nodes)
         self.progress = Link(self.nodes)
         #: That link has one question at a time, and several processes may die together.
         self.progress_turn = asyncio.Lock()
@@ -161,14 +167,14 @@ class Keeper:
                     f"{self.name}{suffix}", serving, slots, self.options.queues, self.options.lease_seconds, self.nodes, self.about(slots))
                 self.keep(desk)
         self.fill()
-        apus._look_for_schedules(self.options.nodes, set(found["schedules"]))
+        warn_of_undeclared_schedules(self.options.nodes, set(found["schedules"]))
         log.info("worker %s serves %s", self.name, ", ".join(sorted(name for serving in found["desks"] for name in serving["types"])))
 
     def about(self, slots: int, stuck: int = 0) -> dict[str, str]:
         """What the cluster tells of this worker."""
-        app = f", app={apus._quoted(self.options.app)}" if self.options.app else ""
-        about = f"host={apus._quoted(socket.gethostname())}, pid={os.getpid()}, slots={slots}, stuck={stuck}{app}"
-        return {"Apus-Worker": f"{about}, library={apus._quoted(f'python {apus.__version__}')}"}
+        app = f", app={quote_header(self.options.app)}" if self.options.app else ""
+        about = f"host={quote_header(socket.gethostname())}, pid={os.getpid()}, slots={slots}, stuck={stuck}{app}"
+        return {"Apus-Worker": f"{about}, library={quote_header(f'python {apus.__version__}')}"}
 
     def broken(self, process: Process, reason: str) -> None:
         """The modules cannot be imported. What was there before goes on."""
@@ -238,10 +244,10 @@ class Keeper:
         """The process of the attempt has ended. No reason: not by itself. What it has said last is told before."""
         await self.tell_progress(attempt)
         if attempt.reason or not reason:
-            outcome = apus._Outcome.released(attempt.lease)
+            outcome = Outcome.released(attempt.lease)
         else:
             log.error("%s: %s", attempt.name, reason)
-            outcome = apus._Outcome.failed(attempt.lease, apus._failure("killed" if "killed" in reason else "exited", reason))
+            outcome = Outcome.failed(attempt.lease, error_document("killed" if "killed" in reason else "exited", reason))
         desk.finish(attempt, outcome)
 
     # What runs
@@ -265,10 +271,10 @@ class Keeper:
                 stuck = sum(attempt.overdue >= _PATIENCE / _LOOK for attempt in desk.running.values())
                 if stuck != desk.stuck:
                     desk.stuck = stuck
-                    desk.asking.say(self.about(desk.slots, stuck))
+                    desk.asking.set_headers(self.about(desk.slots, stuck))
             hanging = [one for one in self.crew.known.values() if now > one.killed_at + 2 * _PATIENCE]
             if len(hanging) >= self.options.slots:
-                self.fail(apus._ALL_HANG, f"{len(hanging)} processes hang in the system, and cannot even be killed: start this program again")
+                self.fail(EXIT_ALL_STUCK, f"{len(hanging)} processes hang in the system, and cannot even be killed: start this program again")
             if left <= 0 and not self.code.done():
                 self.code.set_result(0)
             if turn % round(1 / _LOOK) == 0:
@@ -305,7 +311,7 @@ class Keeper:
             if lease == attempt.lease.encode() and news != attempt.news:
                 attempt.news = news
                 with contextlib.suppress(apus.Refused, apus.Unavailable):
-                    await self.progress.ask(f"/api/leases/{attempt.lease}/progress", news, 5, json.loads)
+                    await self.progress.post(f"/api/leases/{attempt.lease}/progress", news, 5, json.loads)
 
     # The end
 
@@ -315,11 +321,11 @@ class Keeper:
                 self.code.set_result(128 + number)
             # Meanwhile `end` gives back what runs.
             self.stop_at = time.monotonic()
-            asyncio.get_running_loop().call_later(apus._LAST_WORD, self.vanish, 128 + number)
+            asyncio.get_running_loop().call_later(FINAL_REQUEST_SECONDS, self.vanish, 128 + number)
             return
         if not self.desks:
             return self.code.set_result(0) if not self.code.done() else None
-        log.info(apus._LAST_TASKS, self.options.stop_seconds)
+        log.info(DRAINING_MESSAGE, self.options.stop_seconds)
         self.stop_at = time.monotonic() + self.options.stop_seconds
         for one in self.crew.known.values():
             one.page.is_stopping = True
@@ -330,7 +336,7 @@ class Keeper:
         """Ends at once, with all processes."""
         for one in list(self.crew.known.values()):
             one.kill()
-        apus._exit(code)
+        exit_now(code)
 
     async def end(self) -> None:
         """Nothing stays: neither a process, nor a lease."""
@@ -346,7 +352,7 @@ class Keeper:
             for attempt in left:
                 if attempt.process:
                     attempt.process.kill()
-                desk.finish(attempt, apus._Outcome.released(attempt.lease))
+                desk.finish(attempt, Outcome.released(attempt.lease))
             if left:
                 log.warning("%d handlers have not ended: their tasks run elsewhere", len(left))
         if self.desks:

@@ -9,7 +9,7 @@ import struct
 import tempfile
 import zlib
 
-from apus.frames import Ending
+from apus.worker.frames import Ending
 
 #: Why an attempt is over, as numbers for the page.
 REASONS = ("", "cancelled", "timeout", "lost", "shutdown")

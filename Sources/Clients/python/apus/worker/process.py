@@ -15,8 +15,12 @@ import typing
 import zlib
 
 import apus
-from apus import frames, modules
-from apus.page import Page
+from apus import modules
+from apus.logs import log_to_stderr
+from apus.registry import default_registry
+from apus.worker import frames
+from apus.worker.outcomes import Outcome
+from apus.worker.page import Page
 
 #: What a process is for. The keeper names it with one byte.
 TEMPLATE, CHILD, LOOP = b"T", b"C", b"L"
@@ -68,10 +72,10 @@ def begin(role: str, channel: int, page: int, claims: int, settings: Settings) -
     """The whole life of a process that the keeper has started."""
     line = frames.Channel(socket.socket(fileno=channel))
     _listen_to_nobody()
-    apus._log_to_stderr(settings["log_level"])
+    log_to_stderr(settings["log_level"])
     try:
         left = modules.load(settings["modules"])
-        if not apus._default.definitions:
+        if not default_registry.definitions:
             raise modules.NotFound(f"{', '.join(settings['modules'])}: no function has the decorator @apus.task")
     except modules.NotFound as error:
         return line.send(frames.BROKEN, str(error).encode())
@@ -87,11 +91,11 @@ def begin(role: str, channel: int, page: int, claims: int, settings: Settings) -
             return
         work, line, page, claims = found
     if work == CHILD:
-        from apus.child import Child
+        from apus.worker.child import Child
 
         Child(line, Page(page), frames.Claims(claims), settings).run()
     else:
-        from apus.async_child import AsyncChild
+        from apus.worker.async_child import AsyncChild
 
         AsyncChild(line, Page(page), settings).run()
 
@@ -105,7 +109,7 @@ def _files() -> list[str]:
 def _desks() -> list[Serving]:
     """One for functions in processes, one for those on the loop, and one for each function that gets many tasks at once."""
     desks: dict[str, Serving] = {}
-    for name, definition in sorted(apus._default.definitions.items()):
+    for name, definition in sorted(default_registry.definitions.items()):
         is_async = definition.is_async or definition.runs == "thread"
         suffix = f".{zlib.crc32(definition.name.encode()):08x}" if definition.chunk else ".async" if is_async else ""
         empty = Serving(suffix=suffix, is_async=is_async, types=[], chunk=definition.chunk or 0, within=definition.within)
@@ -114,7 +118,7 @@ def _desks() -> list[Serving]:
 
 
 def _schedules() -> list[str]:
-    return sorted({definition.name for definition in apus._default.definitions.values() if definition.schedule})
+    return sorted({definition.name for definition in default_registry.definitions.values() if definition.schedule})
 
 
 def _listen_to_nobody() -> None:
@@ -138,11 +142,11 @@ def together(leased: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     return {**tasks[0], **own, "payload": [task["payload"] for task in tasks]}
 
 
-def returned(leases: list[str], definition: apus.Definition, result: typing.Any, app: str) -> list[apus._Outcome]:
+def returned(leases: list[str], definition: apus.Definition, result: typing.Any, app: str) -> list[Outcome]:
     """What is told of tasks whose function has returned."""
     if not definition.chunk:
-        return [apus._Outcome.returned(leases[0], result)]
-    return [apus._Outcome.raised(lease, one, definition.final, app) if isinstance(one, BaseException) else apus._Outcome.returned(lease, one)
+        return [Outcome.returned(leases[0], result)]
+    return [Outcome.raised(lease, one, definition.final, app) if isinstance(one, BaseException) else Outcome.returned(lease, one)
             for lease, one in zip(leases, result)]
 
 

@@ -8,7 +8,7 @@ import time
 import typing
 
 if typing.TYPE_CHECKING:
-    from apus.keeper import Keeper
+    from apus.worker.keeper import Keeper
 
 #: A node answers within 20 s, also if there is nothing to do.
 _SILENCE = 40

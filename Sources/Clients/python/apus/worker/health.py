@@ -8,7 +8,7 @@ import contextlib
 import pathlib
 import re
 
-from apus.state import State
+from apus.worker.state import State
 
 #: A question of a probe is small, and comes at once.
 _PATIENCE = 5

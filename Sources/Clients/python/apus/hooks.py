@@ -1,0 +1,53 @@
+"""The `around` and `lifespan` hooks."""
+
+from __future__ import annotations
+
+import collections
+import collections.abc
+import contextlib
+import inspect
+import typing
+
+from apus.aliases import H, Handler
+
+
+class Hooks:
+    """Functions with one `yield`, each around something. The first one is the outermost."""
+
+    def __init__(self) -> None:
+        self.all: list[tuple[bool, collections.abc.Callable[[], typing.Any]]] = []
+
+    def add(self, hook: H) -> H:
+        if any(is_main_module_copy(inspect.unwrap(known), hook) for _, known in self.all):
+            return hook
+        is_async = inspect.isasyncgenfunction(hook)
+        made = contextlib.asynccontextmanager(hook) if is_async else contextlib.contextmanager(hook) if inspect.isgeneratorfunction(hook) else hook
+        self.all.append((is_async, made))
+        return hook
+
+    @contextlib.contextmanager
+    def enter(self) -> collections.abc.Iterator[None]:
+        """Those that are not `async`."""
+        with contextlib.ExitStack() as stack:
+            for is_async, hook in self.all:
+                if not is_async:
+                    stack.enter_context(hook())
+            yield
+
+    @contextlib.asynccontextmanager
+    async def enter_async(self, *, only: bool = False) -> collections.abc.AsyncIterator[None]:
+        """All of them. `only`: those that are `async`."""
+        async with contextlib.AsyncExitStack() as stack:
+            for is_async, hook in self.all:
+                if is_async:
+                    await stack.enter_async_context(hook())
+                elif not only:
+                    stack.enter_context(hook())
+            yield
+
+
+def is_main_module_copy(known: Handler, function: Handler) -> bool:
+    """Whether `function` is one of the program that was started, whose module somebody imports by its name: the first one stays."""
+    one, other = (getattr(each, "__code__", None) for each in (known, function))
+    return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
+                and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))

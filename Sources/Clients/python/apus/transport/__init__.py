@@ -1,0 +1,1 @@
+"""HTTP requests to the nodes, with failover between them."""
