@@ -48,6 +48,7 @@ private struct LeasedTaskDocument: JSONWritable {
     private enum CodingKeys: String, CodingKey {
         case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint, awaited
         case hasPagedParents = "paged_parents"
+        case isLastAttempt = "last_attempt"
         case taskType = "task_type"
         case createdAt = "created_at"
         case submittedBy = "submitted_by"
@@ -72,6 +73,7 @@ private struct LeasedTaskDocument: JSONWritable {
             object.put(.checkpoint, task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint))
             if !task.awaited.isEmpty { object.put(.awaited, task.awaited.map { TaskDocument.Parent($0) }) }
             if spec.hasPagedParents { object.put(.hasPagedParents, true) }
+            object.put(.isLastAttempt, task.isLastAttempt)
         }
     }
 }

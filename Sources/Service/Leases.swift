@@ -44,11 +44,14 @@ public struct LeasedTask: Sendable, Hashable {
     public var checkpoint: [UInt8]
     /// What earlier attempts of its run have waited for.
     public var awaited: [Awaited]
+    /// A failure of this attempt is not retried.
+    public var isLastAttempt: Bool
 
     public init(
         lease: WorkerLease, spec: TaskSpec, parents: [ParentOutcome?], checkpoint: [UInt8] = [],
-        awaited: [Awaited] = []
+        awaited: [Awaited] = [], isLastAttempt: Bool = false
     ) {
+        self.isLastAttempt = isLastAttempt
         self.awaited = awaited
         self.lease = lease
         self.spec = spec

@@ -26,3 +26,8 @@ def test_why_names_what_is_missing(run, node):
     run(SLOW)
     until(lambda: node.task(task)["status"] == "processing", "it runs")
     says(node.submit("slow"), 'the only worker that serves "slow" is busy')
+
+
+def test_a_workflow_waits_for_its_steps(node):
+    workflow = node.ask("POST", "/api/workflows", {"tasks": [{"ref": "approve", "task_type": "apus.wait"}]})
+    assert node.ask("GET", f"/api/tasks/{workflow['id']}/why")["detail"] == "it waits for its steps to finish"

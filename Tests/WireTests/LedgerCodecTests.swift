@@ -81,9 +81,11 @@ import Testing
                 let spec = $0.spec()
                 var parents: [ParentOutcome?] = []
                 for _ in spec.dependencies.parents { parents.append($0.maybe { $0.outcome() }) }
-                return Assignment(
+                var assignment = Assignment(
                     ledger: attempt.ledger, id: attempt.id, token: attempt.token, spec: spec,
                     isSolitary: .random(using: &$0), parents: parents, isSuspect: .random(using: &$0))
+                assignment.isLastAttempt = .random(using: &$0)
+                return assignment
             }, { $0.assignment($1) }, { (r) throws(WireError) in try r.assignment() }),
         Kind("report", { $0.report() }, { $0.attemptReport($1) }, { (r) throws(WireError) in try r.attemptReport() }),
         Kind(

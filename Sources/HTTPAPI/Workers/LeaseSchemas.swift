@@ -123,6 +123,7 @@ extension Schemas {
                         "awaited": described(
                             array(parent), "What earlier attempts have waited for, and how that ended."),
                         "paged_parents": described(boolean, "All its parents are at /api/tasks/{id}/parents."),
+                        "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
                     ], optional: ["awaited", "paged_parents"]),
             ])),
         "stop": described(

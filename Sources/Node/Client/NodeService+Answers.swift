@@ -104,6 +104,7 @@ extension TaskRecord {
             return names.count > 3
                 ? "\(names.count) tasks and signals" : names.joined(separator: awaitsAny ? " or " : " and ")
         }
+        if open.isEmpty, spec.isWorkflow { return "its steps to finish" }
         if open.isEmpty, awaitsGroup { return "the steps of the group \"\(spec.join?.group ?? "")\"" }
         if open.isEmpty, spec.isWait {
             if spec.isGate { return "the last part of its workflow" }

@@ -44,7 +44,8 @@ extension NodeService {
             tasks += grant.assignments.map { assignment in
                 LeasedTask(
                     lease: WorkerLease(attempt: assignment.attempt, holder: grant.holder), spec: assignment.spec,
-                    parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited)
+                    parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited,
+                    isLastAttempt: assignment.isLastAttempt)
             }
         }
     }

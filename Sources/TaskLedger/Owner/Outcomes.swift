@@ -168,9 +168,7 @@ extension TaskOwner {
         }
         if record.isCancelRequested {
             terminate(record, as: .cancelled, in: index, timestamp)
-        } else if failure.isRetryable, record.failures < record.spec.retry.maxRetries,
-            record.spec.delivery == .atLeastOnce
-        {
+        } else if failure.isRetryable, record.hasRetriesLeft {
             // What the handler knows about the other end is better than any policy.
             let rest =
                 failure.retryAfter.map { .milliseconds(Int64(min($0, Limits.retryAfterMilliseconds))) }
@@ -222,4 +220,9 @@ extension TaskOwner {
             }
         }
     }
+}
+
+extension TaskRecord {
+    /// Whether a retryable failure of the current attempt leads to another attempt.
+    var hasRetriesLeft: Bool { failures < spec.retry.maxRetries && spec.delivery == .atLeastOnce }
 }

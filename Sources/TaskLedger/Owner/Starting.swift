@@ -64,6 +64,7 @@ extension TaskOwner {
             checkpoint: record.checkpoint,
             isSuspect: record.interruptions > 0 || record.failure?.type == TaskFailure.processEnded)
         assignment.awaited = record.awaited
+        assignment.isLastAttempt = !record.hasRetriesLeft
         return assignment
     }
 

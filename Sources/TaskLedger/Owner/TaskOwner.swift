@@ -17,6 +17,8 @@ public struct Assignment: Hashable, Sendable {
     public var isSuspect: Bool
     /// What earlier attempts of its run have waited for.
     public var awaited: [Awaited] = []
+    /// A failure of this attempt is not retried. False also if the owner is too old to report it.
+    public var isLastAttempt = false
 
     public init(
         ledger: LedgerID, id: TaskID, token: Token, spec: TaskSpec, isSolitary: Bool, parents: [ParentOutcome?] = [],

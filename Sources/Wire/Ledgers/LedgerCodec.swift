@@ -65,6 +65,7 @@ extension ByteWriter {
         field(1, value.checkpoint, unless: []) { $0.byteString($1) }
         field(2, value.isSuspect, unless: false) { $0.bool($1) }
         field(3, value.awaited, unless: []) { $0.awaited($1) }
+        field(4, value.isLastAttempt, unless: false) { $0.bool($1) }
         endFields()
     }
 
@@ -155,6 +156,7 @@ extension ByteReader {
             case 1: assignment.checkpoint = try reader.checkpoint()
             case 2: assignment.isSuspect = try reader.bool()
             case 3: assignment.awaited = try reader.awaited()
+            case 4: assignment.isLastAttempt = try reader.bool()
             default: return false
             }
             return true
