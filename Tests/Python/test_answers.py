@@ -130,8 +130,16 @@ def test_a_worker_goes_on_after_each_answer(run):
 
             worker = apus.Worker(sys.argv[1])
 
+            acknowledged, handle_verdicts = [], apus.Reporter.handle_verdicts
+
+            def note(reporter, batch, verdicts):
+                acknowledged.extend(verdicts if batch else [])
+                return handle_verdicts(reporter, batch, verdicts)
+
+            apus.Reporter.handle_verdicts = note
+
             def wait():
-                while worker._running: time.sleep(0.01)
+                while not acknowledged: time.sleep(0.01)
                 worker.stop()
 
             @worker.task("t")
@@ -142,7 +150,7 @@ def test_a_worker_goes_on_after_each_answer(run):
             worker.run()
             """, url=stranger.url)
         assert program.code() == 0, program.output
-    assert ("/api/leases/outcomes", [{"lease": "a.b", "result": 1}]) in stranger.requests
+    assert [{"lease": "a.b", "result": 1}] in [body.get("outcomes") if path == "/api/leases" else body for path, body in stranger.requests]
 
 
 def test_a_large_result_that_cannot_be_fetched_is_no_none(run):

@@ -113,7 +113,7 @@ def test_handlers_that_hang_are_told_and_end_the_process(run, node):
         """)
     begin = time.monotonic()
     first = node.submit("hang", timeout=1, max_retries=0)
-    program.says("goes on 10 s after its attempt is over, and keeps its slot")
+    program.says("is still running 10 s after its attempt ended, and keeps its slot")
     program.says("in wait_for_nothing")
     assert program.process.poll() is None and 10 < time.monotonic() - begin < 16
     assert f"the handler of 'hang' (task {first})" in program.output
@@ -134,7 +134,7 @@ def test_the_process_ends_with_the_thread_that_tells_outcomes(run, node):
 
         worker = apus.Worker(sys.argv[1])
         worker.task("unheard")(lambda: 1)
-        worker._tell = broken
+        apus.Reporter.add = broken
         worker.run()
         """)
     node.submit("unheard")
@@ -170,14 +170,14 @@ def test_a_stop_just_before_a_question_is_heard(run):
 
         worker = apus.Worker(sys.argv[1], stop_seconds=float("inf"))
         worker.task("heard")(lambda: 1)
-        once, asked = apus.Transport.request_once, []
+        post, asked = apus.Link.post, []
 
         def stop_first(self, *arguments, **more):
             asked.append(1)
             if len(asked) == 2: worker.stop()
-            return once(self, *arguments, **more)
+            return post(self, *arguments, **more)
 
-        apus.Transport.request_once = stop_first
+        apus.Link.post = stop_first
         worker.run()
         """)
     assert program.code(10) == 0, program.output

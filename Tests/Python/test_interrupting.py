@@ -75,10 +75,10 @@ def test_it_says_what_it_does(run, node):
     node.submit("go_wrong", max_retries=0)
     program.says("serves asks, block, go_wrong, rest")
     program.says("OSError: the bank is away")
-    program.says("the cluster does not know the schedule of go_wrong: `python -m apus declare` tells it")
+    program.says("the schedule of go_wrong is not declared")
     (name,) = (worker["name"] for worker in node.ask("GET", "/api/workers")["workers"] if worker["name"] in program.output)
     program.process.send_signal(signal.SIGINT)
-    assert program.code(10) == 0 and "takes no more tasks, and ends within 5 s; again to end at once" in program.output, program.output
+    assert program.code(10) == 0 and "takes no more tasks and stops within 5 s" in program.output, program.output
     # It has said goodbye.
     assert name not in [worker["name"] for worker in node.ask("GET", "/api/workers")["workers"]]
 
@@ -86,7 +86,7 @@ def test_it_says_what_it_does(run, node):
 def test_a_program_with_a_log_of_its_own_keeps_it(run, node):
     program = run("import logging\nlogging.basicConfig(format='mine: %(message)s')\n" + textwrap.dedent(WORK), "5", beside=True)
     node.submit("go_wrong", max_retries=0)
-    program.says("mine: an attempt of task")
+    program.says("mine: task go_wrong")
     assert "serves" not in program.output
 
 

@@ -66,7 +66,7 @@ def test_a_handler_that_blocks_the_loop_is_named(run, node):
     others = [node.submit("breathe", number) for number in range(7)]
     assert [node.ended(id)["result"] for id in others] == list(range(7))
     assert time.monotonic() - begin < 8 and node.task(blocking)["status"] == "processing"
-    program.says(f"the handler of 'block' (task {blocking}) holds up all async handlers")
+    program.says(f"the handler of 'block' (task {blocking}) blocks the event loop")
     program.says("time.sleep(seconds)")
     assert node.ended(node.submit("breathe", 8))["result"] == 8
     assert node.ended(blocking)["status"] == "completed"

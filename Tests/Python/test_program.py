@@ -261,7 +261,8 @@ def test_each_failed_attempt_is_told_once(serve, node):
         """)
     for task_type in ("go_wrong", "go_wrong_async", "take_long"):
         node.ended(node.submit(task_type, max_retries=0, timeout=1))
-    for told in ("OSError: the bank is away", "OSError: the shop is closed", "its time was up after 1 s"):
-        worker.says(told)
+    for told in ("\nOSError: the bank is away", "\nOSError: the shop is closed", "\nTimeoutError: the attempt exceeded its timeout of 1 s"):
+        worker.says(told.strip())
+        until(lambda told=told: told in worker.output, "its traceback is logged")
         assert worker.output.count(told) == 1, worker.output
     assert worker.output.count("in go_wrong") == 2, worker.output

@@ -200,7 +200,7 @@ def test_new_code_is_loaded_and_broken_code_is_not(serve, node):
     slow = node.submit("version", 4)
     assert node.ended(node.submit("version"))["result"] == 1
     (worker.folder / "tasks.py").write_text("this is no Python")
-    worker.says("cannot be imported, so the old one goes on")
+    worker.says("the new code cannot be imported")
     assert node.ended(node.submit("version"))["result"] == 1
     (worker.folder / "tasks.py").write_text(source.format(2))
     until(lambda: node.ended(node.submit("version"))["result"] == 2, "the new code runs")
@@ -239,7 +239,7 @@ def test_a_file_is_touched(serve):
     ("import nowhere", "No module named 'nowhere'"),
     ("raise ValueError('a fault of the module')", "a fault of the module"),
     ("import sys; sys.exit(3)", "SystemExit: 3"),
-    ("import os; os._exit(3)", "could not be imported: its process has ended with code 3"),
+    ("import os; os._exit(3)", "could not be imported: its process exited with code 3"),
     ("import apus", "no function has the decorator @apus.task"),
 ])
 def test_code_that_cannot_be_imported(serve, source, said):
@@ -303,7 +303,7 @@ def test_it_ends_in_time_though_the_nodes_are_gone(serve, tmp_path):
     finally:
         gone.process.kill()
         gone.process.wait()
-    worker.says("an outcome could not be told")
+    worker.says("could not report an outcome")
     begin = time.monotonic()
     worker.process.send_signal(signal.SIGTERM)
     assert worker.code(10) == 0 and time.monotonic() - begin < 4.5, worker.output
@@ -368,3 +368,17 @@ def test_a_cluster_that_is_away_is_asked_less_and_less(serve):
             away.accept()[0].close()
     # Seven pauses, each twice as long as the one before, and half of that at least.
     assert time.monotonic() - begin > 1.5
+
+
+def test_reload_sees_modules_that_are_imported_later_or_failed_to_import(serve, node, tmp_path):
+    (tmp_path / "prices.py").write_text("PRICE = 1")
+    source = "import apus\n@apus.task('price')\ndef price():\n    import prices\n    return prices.PRICE\n"
+    worker = serve(source, "--reload", "--slots", "1", folder=tmp_path)
+    assert node.ended(node.submit("price"))["result"] == 1
+    (tmp_path / "prices.py").write_text("PRICE = 2")
+    until(lambda: node.ended(node.submit("price"))["result"] == 2, "the changed module is used")
+    (tmp_path / "taxes.py").write_text("this is no Python")
+    (tmp_path / "tasks.py").write_text("import taxes\n" + source.replace("prices.PRICE", "taxes.TAX"))
+    worker.says("the new code cannot be imported")
+    (tmp_path / "taxes.py").write_text("TAX = 3")
+    until(lambda: node.ended(node.submit("price"))["result"] == 3, "the fixed module is used")

@@ -98,7 +98,7 @@ def test_steps(tests: plan.Plan, groups: set[str], seeds: int) -> list[Step]:
         steps += tests.python_tests(first_tier=True) + tests.script_tests()
     if "second processes" in groups:
         steps += tests.python_tests(first_tier=False) + tests.browser_tests() + tests.field_tests(with_long=False)
-        steps += [plan.release_build(), plan.packages(install=True), tests.current_libraries()]
+        steps += [plan.release_build(), plan.packages(install=True), tests.current_libraries(), *tests.python_versions()]
     if "field" in groups:
         steps += [plan.release_build(), plan.packages(install=False), *tests.field_tests(with_long=True)]
     if "simulation" in groups:

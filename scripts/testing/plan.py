@@ -26,6 +26,14 @@ SECOND_TIER_PYTHON = {
     "test_outbox", "test_backup", "test_causes", "test_large_workflows", "test_packages", "test_past", "test_progress", "test_seeing", "test_tls",
     "test_operations", "test_combinations",
 }
+#: The oldest and the newest version that the library supports.
+PYTHON_VERSIONS = ("3.10", "3.15")
+#: The files of `Tests/Python` that also run under those versions.
+PORTABLE_PYTHON = (
+    "worker_matrix", "isolation", "logging", "released", "async", "hooks", "forks", "failures", "causes", "interrupting", "typed", "typed_calls",
+    "codec", "testing", "waiting_both",
+)
+PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Suites and files that assert how long something takes.
 TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk"}
 #: `apus up --ports auto` takes the first free ports, which may belong to a killed node of another test.
@@ -78,6 +86,13 @@ class Plan:
         files = sorted(pathlib.Path("Tests/Python").glob("test_*.py"))
         return [self._pytest(file) for file in files if (file.stem not in SECOND_TIER_PYTHON) == first_tier]
 
+    def python_versions(self) -> list[Step]:
+        """The library's tests under the oldest and the newest Python that it supports."""
+        files = [f"Tests/Python/test_{name}.py" for name in PORTABLE_PYTHON]
+        return [
+            Step(f"Python {version}", ["scripts/testing/python-version", version, *PYTEST_OPTIONS, *files],
+                 environment={"APUS_TEST_BINARY": self._binary()}, timeout_seconds=1800) for version in PYTHON_VERSIONS]
+
     def script_tests(self) -> list[Step]:
         return [self._pytest(pathlib.Path("Tests/Scripts"))]
 
@@ -99,10 +114,12 @@ class Plan:
     def _pytest(self, path: pathlib.Path, *options: str) -> Step:
         # pytest exits with 5 if a marker deselects every test of the file.
         script = '"$@"; code=$?; exit $((code == 5 ? 0 : code))'
-        pytest = [PYTHON, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10"]
-        command = ["bash", "-c", script, "pytest", *pytest, *options, str(path)]
-        binary = os.environ.get("APUS_TEST_BINARY") or str(RELEASE_BINARY if self.uses_release else self.scratch.absolute() / "debug/apus")
-        return with_constraints(Step(str(path.relative_to("Tests").with_suffix("")), command, environment={"APUS_TEST_BINARY": binary}), path.stem)
+        command = ["bash", "-c", script, "pytest", PYTHON, "-m", "pytest", *PYTEST_OPTIONS, *options, str(path)]
+        step = Step(str(path.relative_to("Tests").with_suffix("")), command, environment={"APUS_TEST_BINARY": self._binary()})
+        return with_constraints(step, path.stem)
+
+    def _binary(self) -> str:
+        return os.environ.get("APUS_TEST_BINARY") or str(RELEASE_BINARY if self.uses_release else self.scratch.absolute() / "debug/apus")
 
     def _unit_step(self, name: str, target: str, selection: str, is_quick: bool) -> Step:
         step = self._swift_step(name, selection, Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE)

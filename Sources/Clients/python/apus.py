@@ -23,6 +23,7 @@ Another program submits them to the nodes in the environment variable APUS_URL:
 
 from __future__ import annotations
 
+import abc
 import asyncio
 import atexit
 import base64
@@ -123,9 +124,9 @@ KEY_CONFLICT = "#key-conflict"
 # apus/errors.py
 
 class Failure(Exception):
-    """Raised by a handler: says whether trying again may help, and when. Any other exception is tried again.
+    """Raised by a task function to say whether and when its task is retried. Any other exception is retried by the task's policy.
 
-    `retry_after`: seconds, or a `timedelta`; a day at most.
+    `retry_after` is in seconds or a `timedelta`, and is capped at one day.
     """
 
     type: str = "failure"
@@ -142,50 +143,70 @@ class Failure(Exception):
 
 
 class Undecodable(Failure):
-    """A value is encoded, and this process cannot decode it. An attempt is tried again: another worker may have the codec."""
+    """This process cannot decode an encoded value. The task is retried, because another worker may have the codec."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, type="undecodable")
 
 
-class Stopped(Exception):
-    """Nobody waits for the attempt any more: raised by `Context.check`."""
+class Stopped(BaseException):
+    """The attempt's result is no longer needed: its task was cancelled, timed out or lost its lease, or the worker is shutting down.
+
+    `Stopped(...)`, which `Context.check` raises, is also an `Exception`, as programs written for version 1.1 expect. `Interrupted` is not.
+    """
+
+    def __new__(cls, *arguments: object) -> Stopped:
+        return super().__new__(_StoppedException if cls is Stopped else cls, *arguments)
+
+    def __reduce__(self) -> tuple[typing.Any, ...]:
+        return Stopped, self.args
+
+
+class _StoppedException(Stopped, Exception):
+    pass
+
+
+_StoppedException.__module__, _StoppedException.__name__, _StoppedException.__qualname__ = "apus", "Stopped", "Stopped"
+
+
+class Interrupted(Stopped):
+    """Raised once, by a signal, at whatever line the function is running. `except Exception` must not swallow it."""
 
 
 class Refused(Exception):
-    """The cluster does not take a request, and will not: `problem` says what is wrong with it."""
+    """The cluster rejected the request, and repeating it will not help. `problem` is the error document."""
 
     def __init__(self, status: int, problem: dict[str, typing.Any]) -> None:
 
         detail = f"{problem.get('detail', status)}"
-        told = (f"{error.get('pointer')}: {error.get('detail')}" for error in problem.get("errors") or [] if isinstance(error, dict))
-        errors = "; ".join(text for text in told if text not in detail)
+        details = (f"{error.get('pointer')}: {error.get('detail')}" for error in problem.get("errors") or [] if isinstance(error, dict))
+        errors = "; ".join(text for text in details if text not in detail)
         if f"{problem.get('type')}".endswith("#unknown-task-type") and "Apus-Declared" not in detail:
-            detail += ". These nodes take a new type once a worker has asked for it: start one first"
+            detail += ". These nodes accept a new type only after a worker has requested it: start a worker first"
         if f"{problem.get('type')}".endswith(KEY_CONFLICT) and type(current_codec()) is not PlainCodec:
-            detail += ". A repeat is the same request only if the codec makes the same bytes each time"
+            detail += ". A repeated request matches only if the codec produces the same bytes each time"
         super().__init__(detail + (f" ({errors})" if errors else ""))
         self.status = status
         self.problem = problem
 
     def __reduce__(self) -> tuple[typing.Any, ...]:
-        # So that it comes out of a process of `multiprocessing`.
+        # The default would not unpickle, and `multiprocessing` would then hang.
         return Refused, (self.status, self.problem)
 
 
 class NotJSON(Refused, TypeError, ValueError):
-    """A value that JSON does not have. It is refused before it is sent, and is whatever `json.dumps` raises for such values."""
+    """A value cannot be represented in JSON, so nothing was sent. It is also each exception that `json.dumps` raises."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(400, {"status": 400, "title": "Not JSON", "detail": reason})
 
 
 class Unavailable(Exception):
-    """No node could answer in time."""
+    """No node responded before the timeout."""
 
 
 class TaskFailed(Exception):
-    """The task whose result was asked for has none."""
+    """The task ended without a result. `task` is its document."""
 
     def __init__(self, task: dict[str, typing.Any]) -> None:
         error = task.get("error") or {}
@@ -197,7 +218,7 @@ class TaskFailed(Exception):
 
 
 class RenamedFailure(Failure):
-    """Tells the exception that it was raised from, under another type."""
+    """Reports the exception that caused it under another error type."""
 
 
 # apus/forks.py
@@ -269,18 +290,71 @@ fork_guard = ForkGuard()
 log = logging.getLogger("apus")
 
 
-def log_to_stderr(level: str) -> None:
-    """Each line has the id of its task. Modules may set it up otherwise: each record has `apus_task`."""
+class _DefaultHandler(logging.StreamHandler):  # type: ignore[type-arg]
+    """Writes to stderr in UTC, because the processes of one worker may have different time zones."""
 
-    make = logging.getLogRecordFactory()
+    def __init__(self) -> None:
+        super().__init__()
+        formatter = logging.Formatter("%(asctime)s.%(msecs)03d UTC %(levelname)s %(name)s [%(apus_task)s]: %(message)s", "%Y-%m-%d %H:%M:%S")
+        formatter.converter = time.gmtime
+        self.setFormatter(formatter)
 
-    def make_with_task(*arguments: typing.Any, **named: typing.Any) -> logging.LogRecord:
-        record = make(*arguments, **named)
-        record.apus_task = current.id or "-"
+    def emit(self, record: logging.LogRecord) -> None:
+        # The application may have replaced the record factory.
+        vars(record).setdefault("apus_task", "-")
+        logger = logging.getLogger(record.name)
+        while logger.parent:
+            if any(isinstance(handler, logging.StreamHandler) and not handler.filters for handler in logger.handlers):
+                return
+            logger = logger.parent
+        super().emit(record)
+
+
+@functools.cache
+def add_task_id_to_records() -> None:
+    """Gives every log record the attribute `apus_task`: the id of the running task, or "-"."""
+
+    make_record = logging.getLogRecordFactory()
+
+    def make_record_with_task(*arguments: typing.Any, **named: typing.Any) -> logging.LogRecord:
+        record = make_record(*arguments, **named)
+        record.apus_task = active_context.get().id or "-"
         return record
 
-    logging.setLogRecordFactory(make_with_task)
-    logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s [%(apus_task)s]: %(message)s")
+    logging.setLogRecordFactory(make_record_with_task)
+
+
+@contextlib.contextmanager
+def default_logging(level: str = "") -> collections.abc.Iterator[None]:
+    """Wraps the start of an application. If that installs no root handler, records go to stderr from then on.
+
+    The root logger has no handler meanwhile, because `logging.basicConfig` would otherwise do nothing. A `level` overrides the application's.
+    """
+    add_task_id_to_records()
+    root, handler, last_resort = logging.getLogger(), _DefaultHandler(), logging.lastResort
+    if not log.hasHandlers():
+        root.setLevel(level or "INFO")
+    logging.lastResort = handler
+    try:
+        yield
+    finally:
+        logging.lastResort = last_resort
+        if level:
+            root.setLevel(level)
+        if not root.handlers:
+            root.addHandler(handler)
+        enable_library_logger()
+
+
+def enable_library_logger() -> None:
+    """`dictConfig` and `fileConfig` disable all existing loggers by default, which would hide every failure."""
+    log.disabled = False
+
+
+def log_to_stderr(level: str) -> None:
+    """For a program that has no application code left to load."""
+    with default_logging(level):
+        pass
 
 
 # apus/encoding.py
@@ -1406,66 +1480,73 @@ class Codec(PlainCodec):
 
 # apus/progress.py
 
-class ProgressSender(ProcessLocal):
-    """Says how far attempts are, in a thread of its own that begins with the first word: the latest of each, at most once a second."""
+class ProgressSink(typing.Protocol):
+    transport: Transport
 
-    def __init__(self, nodes: Transport) -> None:
-        self.nodes = nodes
-        self.is_over = False
+    def update(self, lease: str, fields: dict[str, typing.Any]) -> None:
+        """Merges fields of `POST /api/leases/LEASE/progress` into the next update, without blocking."""
+
+
+class ProgressSender(ProcessLocal):
+    """Sends the latest update of each attempt at most once a second, from a thread that starts with the first update."""
+
+    def __init__(self, transport: Transport) -> None:
+        self.transport = transport
+        self.is_closed = False
         super().__init__()
 
     def _reset(self) -> None:
-        self.news: dict[str, dict[str, typing.Any]] = {}
-        self.change = threading.Condition()
-        self.has_begun = False
+        self.pending: dict[str, dict[str, typing.Any]] = {}
+        self.changed = threading.Condition()
+        self.has_thread = False
 
-    def end(self) -> None:
-        with self.change:
-            self.is_over = True
-            self.change.notify()
+    def close(self) -> None:
+        with self.changed:
+            self.is_closed = True
+            self.changed.notify()
 
-    def tell(self, lease: str, news: dict[str, typing.Any]) -> None:
+    def update(self, lease: str, fields: dict[str, typing.Any]) -> None:
         fork_guard.check()
-        with self.change:
-            self.news.setdefault(lease, {}).update(news)
-            self.change.notify()
-            if not self.has_begun:
-                self.has_begun = True
-                threading.Thread(target=self.run, name="apus-herald", daemon=True).start()
+        with self.changed:
+            self.pending.setdefault(lease, {}).update(fields)
+            self.changed.notify()
+            if not self.has_thread:
+                self.has_thread = True
+                threading.Thread(target=self._run, name="apus-progress", daemon=True).start()
 
-    def run(self) -> None:
-        while not self.is_over:
-            with self.change:
-                self.change.wait_for(lambda: self.news or self.is_over)
-                news, self.news = self.news, {}
-            for lease, latest in news.items():
+    def _run(self) -> None:
+        while not self.is_closed:
+            with self.changed:
+                self.changed.wait_for(lambda: self.pending or self.is_closed)
+                updates, self.pending = self.pending, {}
+            for lease, fields in updates.items():
                 try:
-                    self.nodes.request_once("POST", f"/api/leases/{lease}/progress", to_json(latest), timeout=5)
+                    self.transport.request_once("POST", f"/api/leases/{lease}/progress", to_json(fields), timeout=5)
                 except (Refused, Unavailable) as error:
-                    log.debug("nobody hears how far an attempt is: %s", error)
+                    log.debug("could not report progress: %s", error)
             time.sleep(1)
 
 
 @dataclasses.dataclass(frozen=True)
 class LeaseHandle:
-    """Tells the cluster about an attempt that runs."""
+    """What a `Context` uses to update its attempt in the cluster."""
 
     id: str
-    herald: ProgressSender
+    sink: ProgressSink
 
     def progress(self, fraction: float, note: str | None) -> None:
         fraction = float(fraction)
-        self.herald.tell(self.id, {
+        self.sink.update(self.id, {
             "progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)})
 
     def keep(self, checkpoint: typing.Any) -> None:
-        """Like `save`, but waits for nobody: the latest one is told within a second."""
-        self.herald.tell(self.id, {"checkpoint": checkpoint})
+        """Like `save`, but without blocking: the latest checkpoint is sent within a second."""
+        self.sink.update(self.id, {"checkpoint": checkpoint})
 
     def save(self, checkpoint: typing.Any) -> bool:
-        """False: the lease is lost."""
+        """Returns once the checkpoint is stored, or False if the lease is lost."""
         try:
-            self.herald.nodes.request("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
+            self.sink.transport.request("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
         except Refused as error:
             if error.status != 410:
                 raise
@@ -1743,7 +1824,7 @@ current: Context = typing.cast(Context, CurrentContext())
 # apus/hooks.py
 
 class Hooks:
-    """Functions with one `yield`, each around something. The first one is the outermost."""
+    """Context managers, usually generators with one `yield`. The first one registered is the outermost."""
 
     def __init__(self) -> None:
         self.all: list[tuple[bool, collections.abc.Callable[[], typing.Any]]] = []
@@ -1758,7 +1839,7 @@ class Hooks:
 
     @contextlib.contextmanager
     def enter(self) -> collections.abc.Iterator[None]:
-        """Those that are not `async`."""
+        """Enters the hooks that are not `async`."""
         with contextlib.ExitStack() as stack:
             for is_async, hook in self.all:
                 if not is_async:
@@ -1767,7 +1848,7 @@ class Hooks:
 
     @contextlib.asynccontextmanager
     async def enter_async(self, *, only: bool = False) -> collections.abc.AsyncIterator[None]:
-        """All of them. `only`: those that are `async`."""
+        """Enters all hooks, or with `only` just the `async` ones."""
         async with contextlib.AsyncExitStack() as stack:
             for is_async, hook in self.all:
                 if is_async:
@@ -1778,7 +1859,7 @@ class Hooks:
 
 
 def is_main_module_copy(known: Handler, function: Handler) -> bool:
-    """Whether `function` is one of the program that was started, whose module somebody imports by its name: the first one stays."""
+    """Whether `known` is in `__main__`, and `function` is its copy from importing the same file by name."""
     one, other = (getattr(each, "__code__", None) for each in (known, function))
     return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
                 and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))
@@ -3091,93 +3172,138 @@ class _LoopPosition:
         return copy
 
 
+# apus/sentry.py
+
+def sentry_isolation_scope() -> contextlib.AbstractContextManager[typing.Any]:
+    """Keeps the tags, the user and the breadcrumbs of one attempt from reaching the next."""
+    isolation_scope = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", contextlib.nullcontext)
+    return isolation_scope()
+
+
+@contextlib.contextmanager
+def reporting_to_sentry(record: logging.LogRecord) -> collections.abc.Iterator[None]:
+    """Wraps the logging of a record. Before version 3 the SDK turns an ERROR record into an event by itself; later only if configured to."""
+    sdk: typing.Any = sys.modules.get("sentry_sdk")
+    if not sdk or record.levelno < logging.ERROR or getattr(sdk, "VERSION", "1.").startswith(("0.", "1.", "2.")):
+        yield
+        return
+    previous_event = sdk.last_event_id()
+    yield
+    if sdk.last_event_id() != previous_event:
+        return
+    with sdk.new_scope() as scope:
+        for name, value in vars(record).items():
+            if name.startswith("apus_"):
+                scope.set_extra(name, value)
+        if record.exc_info:
+            sdk.capture_exception(record.exc_info)
+        else:
+            # The message has the task's id, which must not make each event an issue of its own.
+            scope.fingerprint = ["apus", getattr(record, "apus_task_type", ""), getattr(record, "apus_error_type", "")]
+            sdk.capture_message(record.getMessage(), level="error")
+
+
 # apus/attempts.py
 
-def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Context) -> typing.Any:
+#: Runs an awaitable on an event loop in another thread, and returns its result.
+Waiter = collections.abc.Callable[[collections.abc.Awaitable[typing.Any]], typing.Any]
+
+#: The context variables at the moment the function raised. Its failure is logged with them, so that tags and spans of hooks still apply.
+failure_variables: contextvars.ContextVar[contextvars.Context | None] = contextvars.ContextVar("apus.failure", default=None)
+
+
+def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Context, wait: Waiter | None = None) -> typing.Any:
     """Returns the result as JSON, or an awaitable of it. `task` is as in the response of `POST /api/leases`.
 
     For a chunk, the payload and the result are lists, and an exception in the result is the failure of one task.
+    If a plain function returns an awaitable, as an `async` one behind a decorator does, `wait` runs it while the hooks are still open.
     """
     current_codec().decode_context(context)
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
-    with attempt_scope(context), definition.around.enter():
+    with attempt_scope(context), definition.around.enter(), _capturing_variables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
-        return await_result(result, context, write_result) if inspect.isawaitable(result) else write_result(result)
+        if not inspect.isawaitable(result):
+            return write_result(result)
+        pending = await_result(definition, result, write_result)
+        return wait(pending) if wait else _in_attempt_scope(pending, context)
 
 
 async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
     with attempt_scope(context):
         async with definition.around.enter_async():
-            arguments, named, write_result = definition.prepare(payload, context)
-            return write_result(await definition.function(*arguments, **named))
+            with _capturing_variables():
+                arguments, named, write_result = definition.prepare(payload, context)
+                return write_result(await definition.function(*arguments, **named))
 
 
-async def await_result(result: collections.abc.Awaitable[typing.Any], context: Context, write_result: ResultWriter) -> typing.Any:
-    """For a plain function that returns an awaitable, such as an `async` one behind a decorator."""
-    with attempt_scope(context):
+async def await_result(definition: Definition, result: collections.abc.Awaitable[typing.Any], write_result: ResultWriter) -> typing.Any:
+    async with definition.around.enter_async(only=True):
         return write_result(await result)
+
+
+async def _in_attempt_scope(pending: collections.abc.Awaitable[typing.Any], context: Context) -> typing.Any:
+    with attempt_scope(context):
+        return await pending
+
+
+@contextlib.contextmanager
+def _capturing_variables() -> collections.abc.Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        failure_variables.set(contextvars.copy_context())
+        raise
+
+
+def isolate_shared_variables() -> contextlib.AbstractContextManager[typing.Any]:
+    """For use in a new copy of the context variables. Some of them hold mutable objects, which copies would still share."""
+    decimal.setcontext(decimal.getcontext().copy())
+    return sentry_isolation_scope()
 
 
 # apus/worker/exiting.py
 
-def exit_now(code: int, *, at_exit_until: float | None = None) -> None:
-    """Ends the process, whatever its threads do. What was printed comes out, unless nobody reads it.
+def exit_now(code: int, *, atexit_deadline: float | None = None) -> None:
+    """Flushes the output, unless that blocks, and exits. `atexit` functions run only if they are given a deadline."""
 
-    `at_exit_until`: how long functions of `atexit` may take; None: they are left out.
-    """
-
-    def tidy() -> None:
-        if at_exit_until:
+    def clean_up() -> None:
+        if atexit_deadline:
             getattr(atexit, "_run_exitfuncs")()  # noqa: B009
         for stream in (sys.stdout, sys.stderr):
             with contextlib.suppress(Exception):
                 stream.flush()
 
     with contextlib.suppress(RuntimeError):
-        tidying = threading.Thread(target=tidy, daemon=True)
-        tidying.start()
-        tidying.join(max(0.5, (at_exit_until or 0) - time.monotonic()))
+        thread = threading.Thread(target=clean_up, daemon=True)
+        thread.start()
+        thread.join(max(0.5, (atexit_deadline or 0) - time.monotonic()))
     os._exit(code)
 
 
-def exit_by(moment: float, code: int, *, is_hanging: bool) -> None:
-    """Once the program has ended, Python waits for all threads and pools: only until `moment`, and not at all if some are known to hang."""
-    has_ended = threading.Event()
+def exit_by(deadline: float, code: int, *, has_stuck_threads: bool) -> None:
+    """Limits how long Python waits for threads and pools after the main program ends: until `deadline`, or not at all for stuck ones."""
+    main_has_ended = threading.Event()
 
     def wait() -> None:
-        has_ended.wait()
-        if not is_hanging:
-            time.sleep(max(0.5, moment - time.monotonic()))
-        exit_now(code or int(hasattr(sys, "last_type")), at_exit_until=moment)
+        main_has_ended.wait()
+        if not has_stuck_threads:
+            time.sleep(max(0.5, deadline - time.monotonic()))
+        exit_now(code or int(hasattr(sys, "last_type")), atexit_deadline=deadline)
 
-    threading.Thread(target=wait, name="apus-end", daemon=True).start()
-    # Where `concurrent.futures` waits for its threads, too. What is in `atexit` comes later.
-    getattr(threading, "_register_atexit")(has_ended.set)  # noqa: B009
-
-
-# apus/worker/timing.py
-
-#: How often a worker looks at its handlers. What is to take long is counted in these: a process that stood still is no reason to complain.
-TICK_SECONDS = 0.25
-#: How long a handler may hold up the loop that all `async` ones share.
-BLOCKED_LOOP_SECONDS = 1
-#: How long a handler may go on after its attempt is over.
-STUCK_HANDLER_SECONDS = 10
-#: From the end of `stop_seconds` to the end of the process: for what is still to be told, and for what is to be done at exit.
-EXIT_SECONDS = 2
-DRAINING_MESSAGE = "the worker takes no more tasks, and ends within %g s; again to end at once"
-#: For how long a program that is to end at once tells a node of it.
-FINAL_REQUEST_SECONDS = 0.5
-#: The exit code of a worker whose slots all hang: start it again (EX_TEMPFAIL).
-EXIT_ALL_STUCK = 75
+    threading.Thread(target=wait, name="apus-exit", daemon=True).start()
+    # `atexit` would be too late: it runs after `concurrent.futures` has joined its threads.
+    getattr(threading, "_register_atexit")(main_has_ended.set)  # noqa: B009
 
 
 # apus/worker/tracebacks.py
 
+_CALLERS = [caller.__code__ for caller in (run_attempt, run_async_attempt, await_result)]
+
+
 def user_traceback(trace: types.TracebackType | None) -> types.TracebackType | None:
-    """What is of the function and below it, and not of this library."""
+    """The part of a traceback from the task function on."""
     found, step = trace, trace
     while step:
         if step.tb_frame.f_code in _CALLERS:
@@ -3186,37 +3312,39 @@ def user_traceback(trace: types.TracebackType | None) -> types.TracebackType | N
     return found or trace
 
 
-_CALLERS = [caller.__code__ for caller in (run_attempt, run_async_attempt, await_result)]
-
-
 def format_error(error: BaseException, app: str) -> str:
-    """An exception as nodes read it: its text, its place, an empty line, its trace.
+    """The format that nodes parse: the message, the location, an empty line, and the traceback.
 
         card expired [KeyError: 'valid_until']
           at shop/pay.py:88 in charge, shop 42
 
-    The first two lines have less than the 1024 bytes that the events of a task keep.
+    The first two lines stay below the 1024 bytes that a task's events keep.
     """
-    head, origin = one_line(error, 300), _root_cause(error)
-    if origin is not error:
-        head = f"{head} [{one_line(f'{type(origin).__name__}: {safe_text(origin)}', 200).removesuffix(':')}]".lstrip()
+    head, cause = one_line(error, 300), _root_cause(error)
+    if cause is not error:
+        head = f"{head} [{one_line(f'{type(cause).__name__}: {safe_text(cause)}', 200).removesuffix(':')}]".lstrip()
     # A group is raised where its members are awaited, which says little.
-    if place := (group_members(error) and _error_location(origin)) or _error_location(error):
-        head += f"\n  at {place}" + (f", {one_line(app, 128)}" if app.strip() else "")
+    if location := (_group_members(error) and _error_location(cause)) or _error_location(error):
+        head += f"\n  at {location}" + (f", {one_line(app, 128)}" if app.strip() else "")
     return f"{head}\n\n{truncate_middle(_format_traceback(error), MAX_ERROR_BYTES - len(head.encode()) - 2)}"
 
 
-def group_members(error: BaseException) -> tuple[BaseException, ...]:
-    """Of a group of exceptions. Python 3.10 has its class only from other packages."""
+def leaf_exceptions(error: BaseException) -> list[BaseException]:
+    """The members of nested exception groups, or else the exception itself."""
+    return [leaf for member in _group_members(error) for leaf in leaf_exceptions(member)] or [error]
+
+
+def _group_members(error: BaseException) -> tuple[BaseException, ...]:
+    """Compares the class by name, because Python 3.10 has it only from a backport."""
     return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
 
 
 def _root_cause(error: BaseException) -> BaseException:
-    """The first exception of a chain. In a group the chain goes on with its first member."""
+    """The first exception of a chain. In a group, the chain continues with the first member."""
     seen = {id(error)}
     while True:
         context = None if error.__suppress_context__ else error.__context__
-        earlier = next((one for one in (*group_members(error)[:1], error.__cause__, context) if one is not None), None)
+        earlier = next((one for one in (*_group_members(error)[:1], error.__cause__, context) if one is not None), None)
         if earlier is None or id(earlier) in seen:
             return error
         error = earlier
@@ -3224,13 +3352,13 @@ def _root_cause(error: BaseException) -> BaseException:
 
 
 def _is_library(file: str) -> bool:
-    """Whether the file is in the package, or is the single file `apus.py`."""
+    """Whether the file is in this package, or is the single file `apus.py`."""
     own = user_traceback.__code__.co_filename
     return file == own or file.startswith(own.removesuffix(f"{os.sep}worker{os.sep}tracebacks.py") + os.sep)
 
 
 def _error_location(error: BaseException) -> str:
-    """The last frame of the user's own code. If all of it is installed, that is the package of the first frame."""
+    """The last frame in the application's code. If that code is installed as a package, it is the package of the first frame."""
     frames = [(frame, line) for frame, line in traceback.walk_tb(user_traceback(error.__traceback__)) if not _is_library(frame.f_code.co_filename)]
     if not frames:
         return ""
@@ -3243,270 +3371,108 @@ def _error_location(error: BaseException) -> str:
 
     own = [one for one in frames if not is_installed(one[0].f_code.co_filename)]
     frame, line = (own or [one for one in frames if package(one[0]) == package(frames[0][0])])[-1]
-    # Above a package, folders differ between machines and deploys.
+    # Directories above a package differ between machines and deploys.
     file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1:])
     return f"{one_line(file, 128)}:{line or 0} in {one_line(frame.f_code.co_name, 128)}"
 
 
 def _format_traceback(error: BaseException) -> str:
     """As Python prints it, but without the frames of this library."""
-    whole = traceback.TracebackException(type(error), error, user_traceback(error.__traceback__), compact=True)
-    rest = [whole]
-    while rest:
-        one = rest.pop()
+    summary = traceback.TracebackException(type(error), error, user_traceback(error.__traceback__), compact=True)
+    remaining = [summary]
+    while remaining:
+        one = remaining.pop()
         one.stack[:] = [frame for frame in one.stack if not _is_library(frame.filename)]
-        rest += [other for other in (one.__cause__, one.__context__, *(getattr(one, "exceptions", None) or ())) if other is not None]
-    # A long text of an exception would leave no room for the frames before it.
-    return "".join(truncate_middle(safe_text(part), MAX_ERROR_BYTES // 3) for part in whole.format())
+        remaining += [other for other in (one.__cause__, one.__context__, *(getattr(one, "exceptions", None) or ())) if other is not None]
+    # A long exception message would displace the frames before it.
+    return "".join(truncate_middle(safe_text(part), MAX_ERROR_BYTES // 3) for part in summary.format())
 
 
 def format_thread_stack(thread: int | None) -> str:
-    """What a thread does at the moment."""
     frame = sys._current_frames().get(thread or 0)
-    return "".join(traceback.format_stack(frame)) if frame else "(the thread has ended)"
+    if not frame:
+        return "(the thread has ended)"
+    return "".join(traceback.format_list([entry for entry in traceback.extract_stack(frame) if not _is_library(entry.filename)])).rstrip()
 
 
-# apus/worker/handler_loops.py
+# apus/worker/failure_log.py
 
-class HandlerLoop(threading.Thread):
-    """An event loop for `async` handlers, with what `lifespan` says around them. Raises what that does."""
+class FailedAttempt(typing.NamedTuple):
+    task_id: str
+    task_type: str
+    number: int
+    #: None if the node is too old to say whether this was the last attempt.
+    is_final: bool | None
+    reason: str
 
-    def __init__(self, lifespan: Hooks) -> None:
-        super().__init__(name="apus-loop", daemon=True)
-        self.lifespan = lifespan
-        self.is_blocked = False
-        #: How often it has not answered.
-        self.silence = 0
-        #: What nobody waits for any more. Its `finally` may still run.
-        self.interrupted: weakref.WeakSet[asyncio.Task[typing.Any]] = weakref.WeakSet()
-        self.made: queue.SimpleQueue[asyncio.AbstractEventLoop | BaseException] = queue.SimpleQueue()
-        self.start()
-        made = self.made.get()
-        if isinstance(made, BaseException):
-            raise made
-        self.loop = made
+    @staticmethod
+    def of(task: dict[str, typing.Any], error: dict[str, typing.Any]) -> FailedAttempt:
+        """`task` is as in the response of `POST /api/leases`, and `error` as in an outcome."""
+        reason = one_line(f"{error['type']}: " + error["message"].partition("\n")[0], 500)
+        return FailedAttempt(task["id"], task["task_type"], task["attempt"], not error["retryable"] or task.get("last_attempt"), reason)
 
-    def run(self) -> None:
-        try:
-            # It ends what handlers have left, too.
-            asyncio.run(self.live())
-        except BaseException as error:  # noqa: BLE001  The constructor raises it.
-            self.made.put(error)
-            log.exception("an event loop has ended")
-
-    async def live(self) -> None:
-        self.over = asyncio.Event()
-        async with self.lifespan.enter_async(only=True):
-            self.made.put(asyncio.get_running_loop())
-            await self.over.wait()
-            if left := list(self.interrupted):
-                await asyncio.wait(left, timeout=EXIT_SECONDS / 8)
-
-    def end(self) -> None:
-        with contextlib.suppress(RuntimeError):
-            self.loop.call_soon_threadsafe(self.over.set)
-
-    def look(self) -> None:
-        """Asks whether it goes on. Once it has not for too long, the log names what holds it up."""
-        self.silence += 1
-        if self.silence == 1:
-            with contextlib.suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(self.answer)
-        elif self.silence == 1 + BLOCKED_LOOP_SECONDS / TICK_SECONDS:
-            self.is_blocked = True
-            running = asyncio.current_task(self.loop)
-            log.error(
-                "%s holds up all async handlers: what blocks belongs into `asyncio.to_thread`, or into a handler without `async`. "
-                "Later ones begin on another loop\n%s", running.get_name() if running else "a callback", format_thread_stack(self.ident))
-
-    def answer(self) -> None:
-        self.silence = 0
-        self.is_blocked = False
-
-
-class _LoopCall:
-    """Of a handler on a loop: one that it has not begun goes to another loop."""
-
-    def __init__(self, result: collections.abc.Awaitable[typing.Any], running: Running, loop: HandlerLoop) -> None:
-        self.loop = loop
-        self.result = result
-        self.running = running
-        self.claim = threading.Lock()
-        self.begun = threading.Event()
-        self.is_interrupted = False
-        self.ending: BaseException | None = None
-
-    async def take(self) -> typing.Any:
-        if not self.claim.acquire(blocking=False):
-            return None
-        self.begun.set()
-        if current := asyncio.current_task():
-            current.set_name(self.running.name)
-            self.task = current
-            self.running.interrupt = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self.interrupt)
-            if self.running.context.stopped:
-                self.interrupt()
-        try:
-            return await self.result
-        except (SystemExit, KeyboardInterrupt) as error:
-            # Out of a task they would end the loop, and with it the handlers of others.
-            self.ending = error
-
-    def interrupt(self) -> None:
-        """Once: what it does at its end is not to be interrupted, too. A function with a `Context` asks that, and ends by itself."""
-        if not self.is_interrupted and not self.running.has_context:
-            self.is_interrupted = True
-            self.loop.interrupted.add(self.task)
-            self.task.cancel()
-
-    def has_begun(self) -> bool:
-        """Waits for a while. False: it never will."""
-        return any(self.begun.wait(TICK_SECONDS) for _ in range(int(BLOCKED_LOOP_SECONDS / TICK_SECONDS))) or not self.claim.acquire(blocking=False)
-
-
-class HandlerLoops:
-    """One loop for all `async` handlers of a worker, so that they can share connections; and further ones while it is blocked."""
-
-    def __init__(self, lifespan: Hooks) -> None:
-        self.lifespan = lifespan
-        self.lock = threading.Lock()
-        self.all: list[HandlerLoop] = []
-
-    def free(self) -> HandlerLoop:
-        with self.lock:
-            found = next((loop for loop in self.all if loop.is_alive() and not loop.is_blocked), None)
-            if not found:
-                found = HandlerLoop(self.lifespan)
-                self.all.append(found)
-            return found
-
-    def run(self, result: collections.abc.Awaitable[typing.Any], running: Running) -> typing.Any:
-        """Waits for what a handler has returned."""
-        while True:
-            loop = self.free()
-            turn = _LoopCall(result, running, loop)
-            future = asyncio.run_coroutine_threadsafe(turn.take(), loop.loop)
-            if turn.has_begun():
-                running.loop, running.cancel = loop, future.cancel
-                try:
-                    value = future.result()
-                except concurrent.futures.CancelledError:
-                    running.context.check()
-                    raise
-                if turn.ending:
-                    raise turn.ending
-                return value
-            loop.is_blocked = True
-
-    def look(self) -> None:
-        for loop in self.all:
-            loop.look()
-
-    def end(self, patience: float) -> None:
-        for loop in self.all:
-            loop.end()
-        end = time.monotonic() + patience
-        for loop in self.all:
-            loop.join(max(0, end - time.monotonic()))
-
-
-async def awaited(result: collections.abc.Awaitable[typing.Any]) -> typing.Any:
-    return await result
-
-
-# apus/worker/handler_threads.py
-
-class HandlerThread(threading.Thread):
-    """Runs handlers. No end of a process waits for it, since a handler may hang; but for threads that handlers make, unless they say otherwise."""
-
-    def __init__(self, work: collections.abc.Callable[[], None], name: str) -> None:
-        self.has_begun = False
-        super().__init__(target=work, name=name, daemon=True)
-
-    @property
-    def daemon(self) -> bool:
-        """Read when it begins, and then by threads that it makes: they are what it is."""
-        return not self.has_begun
-
-    @daemon.setter
-    def daemon(self, _: bool) -> None:
-        raise RuntimeError("cannot set daemon status of active thread")
-
-    def run(self) -> None:
-        self.has_begun = True
-        super().run()
-
-
-class HandlerThreads:
-    """Threads for handlers, which are used again: functions keep things in `threading.local`."""
-
-    def __init__(self) -> None:
-        self.jobs: queue.SimpleQueue[collections.abc.Callable[[], None] | None] = queue.SimpleQueue()
-        self.idle = threading.Semaphore(0)
-        self.count = 0
-
-    def begin(self, job: collections.abc.Callable[[], None]) -> None:
-        self.jobs.put(job)
-        if not self.idle.acquire(blocking=False):
-            HandlerThread(self.work, f"apus-handler_{self.count}").start()
-            self.count += 1
-
-    def work(self) -> None:
-        while job := self.jobs.get():
-            job()
-            del job
-            self.idle.release()
-
-    def end(self) -> None:
-        for _ in range(self.count):
-            self.jobs.put(None)
+    def write(self, error: BaseException | None = None, stack: str | None = None) -> None:
+        level = logging.ERROR if self.is_final else logging.WARNING
+        if not log.isEnabledFor(level):
+            return
+        if isinstance(error, RenamedFailure):
+            error = error.__cause__ or error
+        fate = {True: " and will not be retried", False: " and will be retried", None: ""}[self.is_final]
+        record = log.makeRecord(
+            log.name, level, __file__, 0, f"task %s (%s) failed on attempt %d{fate}: %s", (self.task_type, self.task_id, self.number, self.reason),
+            None if error is None else (type(error), error, user_traceback(error.__traceback__)), "write", sinfo=stack)
+        # Not passed as `extra`, which cannot replace the `apus_task` of the record factory.
+        vars(record).update(apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number,
+                            apus_error_type=self.reason.partition(":")[0])
+        with reporting_to_sentry(record):
+            log.handle(record)
 
 
 # apus/worker/outcomes.py
 
-def error_document(
-    type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None,
-) -> dict[str, typing.Any]:
-    """A failure in a form that each node takes. How a failure is told never decides what becomes of its task."""
-    failure = {
+def error_document(type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None) -> dict[str, typing.Any]:
+    """Fits any input to what nodes accept, so that the text of a failure never decides the fate of its task."""
+    document = {
         "type": safe_text(type or "failure").encode()[:MAX_NAME_BYTES].decode(errors="ignore"),
-        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable),
-    }
+        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable)}
     if retry_after is not None:
         try:
-            rest = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
+            delay = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
         except (TypeError, ValueError, OverflowError):
-            rest = math.nan
-        if math.isnan(rest):
-            log.warning("retry_after is no number of seconds: %r. The task is tried again as its own policy says", retry_after)
+            delay = math.nan
+        if math.isnan(delay):
+            log.warning("retry_after must be a number of seconds, got %r: the task's retry policy applies instead", retry_after)
         else:
-            failure["retry_after"] = min(max(rest, 0), MAX_RETRY_AFTER_SECONDS)
-    return failure
+            document["retry_after"] = min(max(delay, 0), MAX_RETRY_AFTER_SECONDS)
+    return document
 
 
 @dataclasses.dataclass(frozen=True)
 class Outcome:
-    """How an attempt has ended, as the cluster is told."""
-
     lease: str
-    #: JSON: the object without its first member, which is the lease.
-    end: bytes
-    #: Whether its task may be tried again, should no node take the outcome as it is.
+    #: The second member of the outcome's JSON object, such as `"result":7`. It is serialized once, in the process that ran the function.
+    member: bytes
+    #: Whether the task may be retried if a node rejects this outcome.
     is_retryable: bool = False
-    #: It says only that the real outcome was refused.
-    is_refusal: bool = False
+    #: It replaces an outcome that a node rejected.
+    is_replacement: bool = False
 
     @property
     def text(self) -> bytes:
-        return b'{"lease":"' + self.lease.encode() + b'",' + self.end + b"}"
+        return b'{"lease":"' + self.lease.encode() + b'",' + self.member + b"}"
+
+    @property
+    def kind(self) -> str:
+        """`result`, `error`, `wait` or `release`."""
+        return self.member[1:self.member.index(b'"', 1)].decode()
 
     @staticmethod
     def released(lease: str) -> Outcome:
         return Outcome(lease, b'"release":true')
 
     @staticmethod
-    def failed(lease: str, failure: dict[str, typing.Any], *, is_refusal: bool = False) -> Outcome:
-        return Outcome(lease, b'"error":' + to_json(failure), is_retryable=failure["retryable"], is_refusal=is_refusal)
+    def failed(lease: str, error: dict[str, typing.Any], *, is_replacement: bool = False) -> Outcome:
+        return Outcome(lease, b'"error":' + to_json(error), is_retryable=error["retryable"], is_replacement=is_replacement)
 
     @staticmethod
     def returned(lease: str, result: typing.Any) -> Outcome:
@@ -3515,129 +3481,1264 @@ class Outcome:
         except NotJSON as error:
             return Outcome.failed(lease, error_document("result_not_json", error, retryable=False))
         if len(text) > MAX_RESULT_BYTES:
-            message = f"the result has {len(text)} bytes, more than the {MAX_RESULT_BYTES} that are kept"
+            message = f"the result has {len(text)} bytes, more than the limit of {MAX_RESULT_BYTES}"
             return Outcome.failed(lease, error_document("result_too_large", message, retryable=False))
         return Outcome(lease, b'"result":' + text)
 
     @staticmethod
     def raised(lease: str, error: BaseException, final: tuple[type[BaseException], ...] = (), app: str = "") -> Outcome:
-        """`final`: what no retry can help, as the definition of the function says. `app`: the version of the code."""
-        if isinstance(error, Stopped):
-            return Outcome.released(lease)
-        if isinstance(error, Later):
-            return Outcome(lease, b'"wait":' + to_json(error._wait))
+        """`final`: the exceptions that are not retried. `app`: the name and version of the application.
+
+        An exception group, as from `asyncio.TaskGroup`, counts as its members. Errors take precedence over `Stopped` and `Later`.
+        """
+        leaves = leaf_exceptions(error)
+        errors = [leaf for leaf in leaves if not isinstance(leaf, (Stopped, Later))]
+        if not errors:
+            later = next((leaf for leaf in leaves if isinstance(leaf, Later)), None)
+            return Outcome(lease, b'"wait":' + to_json(later._wait)) if later else Outcome.released(lease)
         name = type(error).__name__
-        if not getattr(error, "_apus_is_told", False):
-            # One exception may end a whole chunk.
-            with contextlib.suppress(Exception):
-                setattr(error, "_apus_is_told", True)  # noqa: B010
-            log.warning("an attempt of task %s has failed", lease.partition(".")[0],
-                        exc_info=error.with_traceback(user_traceback(error.__traceback__)))
         try:
-            if isinstance(error, RenamedFailure):
-                failure = error_document(error.type, format_error(error.__cause__ or error, app))
-            elif isinstance(error, Failure):
-                failure = error_document(error.type, error, error.retryable, error.retry_after)
-            else:
-                failure = error_document(name, format_error(error, app), not isinstance(error, final))
-        except Exception as another:  # noqa: BLE001  An exception of a user may have faults of its own.
-            failure = error_document(name, f"{name}, which cannot be shown: {safe_text(another)}")
-        return Outcome.failed(lease, failure)
+            return Outcome.failed(lease, _describe_failure(error, errors, final, app))
+        except Exception as another:  # noqa: BLE001  An application's exception class may itself be faulty.
+            return Outcome.failed(lease, error_document(name, f"{name}, which cannot be shown: {safe_text(another)}"))
 
-    def refused(self, refusal: Refused) -> Outcome:
-        """The task has to end all the same."""
-        return Outcome.failed(self.lease, error_document("result_refused", refusal, self.is_retryable), is_refusal=True)
+    def replacement(self, rejection: Refused) -> Outcome:
+        """What to report after a node rejected this outcome, since the attempt must end anyway."""
+        return Outcome.failed(self.lease, error_document("result_refused", rejection, self.is_retryable), is_replacement=True)
 
 
-# apus/worker/threaded.py
+def _describe_failure(error: BaseException, leaves: list[BaseException], final: tuple[type[BaseException], ...], app: str) -> dict[str, typing.Any]:
+    def is_final(one: BaseException) -> bool:
+        return not one.retryable if isinstance(one, Failure) else isinstance(one, final)
 
-@dataclasses.dataclass(eq=False)
-class ThreadDesk:
-    """Asks for tasks, which have slots of their own. To the cluster it is a worker. A function with `chunk` has one for itself."""
-
-    #: Follows the name of the process.
-    suffix: str
-    slots: int
-    chunk: Definition | None = None
-    has_asked: bool = False
-    #: Its request, while it waits for an answer.
-    waiting: Connection | None = None
-    is_woken: bool = False
-
-    def begin(self, worker: Worker, threads: HandlerThreads, lease: str, task: dict[str, typing.Any], running: Running) -> None:
-        threads.begin(lambda: worker._run({lease: running}, task, running))
-
-    def wake(self) -> None:
-        self.is_woken = True
-        if waiting := self.waiting:
-            waiting.cut()
+    if isinstance(error, RenamedFailure):
+        return error_document(error.type, format_error(error.__cause__ or error, app), error.retryable)
+    failures = [leaf for leaf in leaves if isinstance(leaf, Failure)]
+    if len(failures) == len(leaves):
+        decisive = max(failures, key=is_final)
+        return error_document(decisive.type, decisive, decisive.retryable, decisive.retry_after)
+    return error_document(type(error).__name__, format_error(error, app), not any(map(is_final, (error, *leaves))))
 
 
-@dataclasses.dataclass(eq=False)
-class Running:
-    """A task that takes a slot, until its outcome is known to somebody."""
+# apus/worker/job.py
 
-    context: Context
-    desk: ThreadDesk
-    #: When its attempt is over, though the handler may go on.
-    over_at: float
-    #: Others have it by now.
-    is_lost: bool = False
-    has_ended: bool = False
-    #: Its function gets a `Context`.
-    has_context: bool = False
-    thread: int | None = None
-    #: Both of a handler that is `async`.
-    loop: HandlerLoop | None = None
-    cancel: collections.abc.Callable[[], bool] | None = None
-    #: Ends it on its loop, where its `finally` still runs.
-    interrupt: collections.abc.Callable[[], typing.Any] | None = None
-    #: How often it was still there after the end of its attempt.
-    overdue: int = 0
-    #: What runs all tasks of its chunk.
-    chunk: Running | None = None
+@dataclasses.dataclass(frozen=True)
+class JobEnvironment:
+    """What all jobs of one process share."""
+
+    registry: Registry
+    client: Client
+    progress: ProgressSink
+    is_stopping: typing.Callable[[], bool]
+    #: The name and version of the application, for error messages.
+    app: str
+
+
+def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
+    return error_document("timeout", f"the attempt exceeded its timeout of {task['timeout']:g} s")
+
+
+def chunk_task(tasks: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
+    """The tasks of a chunk as one, without what belongs to a single task."""
+    return tasks[0] | {
+        "id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "timeout": min(task["timeout"] for task in tasks),
+        "payload": [task["payload"] for task in tasks]}
+
+
+class Job:
+    """Turns whatever the function does into one outcome for each lease, and logs the failures.
+
+    `run` and `run_async` must be called in a new copy of the context variables, so that none that the function sets reach another job.
+    """
+
+    def __init__(self, leased: list[dict[str, typing.Any]], environment: JobEnvironment, **context_fields: typing.Any) -> None:
+        self.tasks: dict[str, dict[str, typing.Any]] = {each["lease"]: each["task"] for each in leased}
+        self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
+        self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
+        lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
+        self.context = Context._of(self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
+        self.app = environment.app
+        self.pid = os.getpid()
+        #: The thread in which a plain function is running.
+        self.thread: int | None = None
+        self.has_logged_timeout = False
 
     @property
     def name(self) -> str:
         return f"the handler of {self.context.task_type!r} ({f'task {self.context.id}' if self.context.id else 'a chunk'})"
 
+    def run(self, wait: Waiter) -> list[Outcome]:
+        with isolate_shared_variables():
+            try:
+                try:
+                    # From here on, a signal handler may raise at any point.
+                    self.thread = threading.get_ident()
+                    self.context.check()
+                    result = run_attempt(self.definition, self.task, self.context, wait)
+                finally:
+                    self.thread = None
+            except BaseException as error:  # noqa: BLE001  The attempt needs an outcome, whatever the function raises.
+                return self._raised(error)
+            return self._returned(result)
+
+    async def run_async(self) -> list[Outcome]:
+        with isolate_shared_variables():
+            try:
+                self.context.check()
+                result = await run_attempt(self.definition, self.task, self.context)
+            except BaseException as error:  # noqa: BLE001  Even `SystemExit`, which would stop the loop for all other jobs.
+                return self._raised(error)
+            return self._returned(result)
+
+    def log_timeout(self, error: BaseException | None = None, stack: str | None = None) -> None:
+        """Logs where the function was when it timed out, once."""
+        if not self.has_logged_timeout:
+            self.has_logged_timeout = True
+            document = timeout_error(self.task)
+            # An error tracker names the event after the exception, and `CancelledError` would not say why.
+            timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
+            FailedAttempt.of(self.task, document).write(timeout, stack)
+
+    def _returned(self, result: typing.Any) -> list[Outcome]:
+        self._exit_forked_copy(None)
+        if not self.definition.chunk:
+            return [self._logged(Outcome.returned(next(iter(self.tasks)), result))]
+        return [
+            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each) if isinstance(each, BaseException)
+            else self._logged(Outcome.returned(lease, each)) for lease, each in zip(self.tasks, result)]
+
+    def _raised(self, error: BaseException) -> list[Outcome]:
+        self._exit_forked_copy(error)
+        return (failure_variables.get() or contextvars.copy_context()).run(self._failure_outcomes, error)
+
+    def _failure_outcomes(self, error: BaseException) -> list[Outcome]:
+        if self.context.stopped == "timeout" and not self.definition.chunk:
+            self.log_timeout(error)
+            return [Outcome.failed(lease, timeout_error(self.task)) for lease in self.tasks]
+        if self.context.stopped:
+            # Whatever a library made of the interruption, it is not a failure of the task.
+            return [Outcome.released(lease) for lease in self.tasks]
+        shared = Outcome.raised("", error, self.definition.final, self.app)
+        # One traceback is enough for a chunk: it goes with a task that is not retried, if there is one.
+        main = max(self.tasks, key=lambda lease: bool(self.tasks[lease].get("last_attempt")))
+        return [self._logged(dataclasses.replace(shared, lease=lease), error if lease == main else None) for lease in self.tasks]
+
+    def _logged(self, outcome: Outcome, error: BaseException | None = None) -> Outcome:
+        if outcome.kind == "error":
+            FailedAttempt.of(self.tasks[outcome.lease], json.loads(outcome.text)["error"]).write(error)
+        return outcome
+
+    def _exit_forked_copy(self, error: BaseException | None) -> None:
+        """A function that forks without `os._exit` returns twice. Only the original process reports the outcome."""
+        if os.getpid() != self.pid:
+            exit_now(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)
+
+
+# apus/worker/timing.py
+
+#: How often a worker checks its attempts. Long intervals are counted in ticks, so that a paused process raises no false alert.
+TICK_SECONDS = 0.25
+#: From the end of `stop_seconds` to the exit of the process: for the last requests, and for `atexit` functions.
+EXIT_SECONDS = 2
+#: How long a worker that is exiting tries to return its leases.
+FINAL_REQUEST_SECONDS = 0.5
+DRAINING_MESSAGE = "the worker takes no more tasks and stops within %g s; signal again to stop at once"
+#: EX_TEMPFAIL: every slot is stuck, so the worker must be restarted.
+EXIT_ALL_STUCK = 75
+
+
+# apus/worker/handler_loops.py
+
+_BLOCKED_LOOP_SECONDS = 1
+
+
+class HandlerLoop(threading.Thread):
+    """An event loop in its own thread, inside the `async` lifespan hooks. The constructor raises if one of them does."""
+
+    def __init__(self, lifespan: Hooks, variables: contextvars.Context) -> None:
+        super().__init__(name="apus-loop", daemon=True)
+        self.lifespan = lifespan
+        #: What each call starts with: the worker's context variables, and those that the hooks set.
+        self.variables = variables
+        self.is_blocked = False
+        self.silent_ticks = 0
+        #: Also keeps them alive, since the loop references its tasks only weakly.
+        self.tasks: set[asyncio.Task[None]] = set()
+        self.startup: queue.SimpleQueue[asyncio.AbstractEventLoop | BaseException] = queue.SimpleQueue()
+        self.start()
+        started = self.startup.get()
+        if isinstance(started, BaseException):
+            raise started
+        self.loop = started
+
+    def run(self) -> None:
+        try:
+            self.variables.copy().run(asyncio.run, self._serve())
+        except BaseException as error:  # noqa: BLE001  The constructor raises it.
+            self.startup.put(error)
+            log.exception("the event loop for async tasks has failed")
+
+    async def _serve(self) -> None:
+        self.closing = asyncio.Event()
+        async with self.lifespan.enter_async(only=True):
+            self.variables = contextvars.copy_context()
+            self.startup.put(asyncio.get_running_loop())
+            await self.closing.wait()
+            if self.tasks:
+                # Their `finally` blocks may need what the hooks are about to close.
+                await asyncio.wait(self.tasks, timeout=EXIT_SECONDS / 8)
+
+    def call_soon(self, callback: collections.abc.Callable[[], object], variables: contextvars.Context | None = None) -> None:
+        """From any thread. Does nothing if the loop is closed."""
+        with contextlib.suppress(RuntimeError):
+            self.loop.call_soon_threadsafe(callback, context=variables)
+
+    def tick(self) -> None:
+        """Pings the loop. If it does not respond in time, logs the function that blocks it."""
+        self.silent_ticks += 1
+        if self.silent_ticks == 1:
+            self.call_soon(self._respond)
+        elif self.silent_ticks == 1 + _BLOCKED_LOOP_SECONDS / TICK_SECONDS:
+            self.is_blocked = True
+            running = asyncio.current_task(self.loop) if self.loop.is_running() else None
+            log.error("%s blocks the event loop of all async handlers: move blocking calls to `asyncio.to_thread`, or remove `async`\n%s",
+                      running.get_name() if running else "a callback", format_thread_stack(self.ident))
+
+    def _respond(self) -> None:
+        self.silent_ticks = 0
+        self.is_blocked = False
+
+
+class LoopCall:
+    """An awaitable that can be offered to several loops, and runs on the first that gets to it."""
+
+    def __init__(
+        self, make: collections.abc.Callable[[], collections.abc.Awaitable[typing.Any]], name: str, variables: contextvars.Context | None = None,
+    ) -> None:
+        self.make = make
+        self.name = name
+        #: None: those of the loop.
+        self.variables = variables
+        self.result: concurrent.futures.Future[typing.Any] = concurrent.futures.Future()
+        self.claim = threading.Lock()
+        self.offered_to: HandlerLoop | None = None
+        self.loop: HandlerLoop | None = None
+        self.task: asyncio.Task[typing.Any] | None = None
+        self.is_cancel_pending = False
+
+    def offer(self, loop: HandlerLoop) -> None:
+        def create_task() -> None:
+            task = loop.loop.create_task(self._run(loop), name=self.name)
+            loop.tasks.add(task)
+            task.add_done_callback(loop.tasks.discard)
+
+        self.offered_to = loop
+        loop.call_soon(create_task, (loop.variables if self.variables is None else self.variables).copy())
+
+    def cancel(self) -> None:
+        """From any thread, also before the call has started."""
+        self.is_cancel_pending = True
+        if self.loop:
+            self.loop.call_soon(self._deliver_cancel)
+
+    def _deliver_cancel(self) -> None:
+        if self.is_cancel_pending and self.task:
+            self.is_cancel_pending = False
+            self.task.cancel()
+
+    async def _run(self, loop: HandlerLoop) -> None:
+        if not self.claim.acquire(blocking=False):
+            return
+        self.task, self.loop = asyncio.current_task(), loop
+        self._deliver_cancel()
+        try:
+            result = await self.make()
+        except BaseException as error:  # noqa: BLE001  The caller gets it.
+            self.result.set_exception(error)
+        else:
+            self.result.set_result(result)
+
+
+class HandlerLoops:
+    """One loop for all `async` functions of a process, so that they can share connections. It starts on first use."""
+
+    def __init__(self, lifespan: Hooks) -> None:
+        self.lifespan = lifespan
+        self.variables = contextvars.copy_context()
+        self.lock = threading.Lock()
+        self.loops: list[HandlerLoop] = []
+
+    def current(self) -> HandlerLoop:
+        """Prefers a loop that is not blocked. Only the first call waits for a loop to start."""
+        if not self.loops:
+            return self.unblocked()
+        return next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), self.loops[-1])
+
+    def unblocked(self) -> HandlerLoop:
+        """Starts another loop if all are blocked."""
+        with self.lock:
+            found = next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), None)
+            if not found:
+                found = HandlerLoop(self.lifespan, self.variables)
+                self.loops.append(found)
+            return found
+
+    def wait(self, pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
+        """Runs an awaitable with the caller's context variables, and returns its result."""
+        return self.wait_for(LoopCall(lambda: pending, "a handler", contextvars.copy_context()))
+
+    def wait_for(self, call: LoopCall) -> typing.Any:
+        call.offer(self.current())
+        try:
+            return call.result.result()
+        finally:
+            # A signal may have interrupted the wait.
+            if not call.result.done():
+                call.cancel()
+
+    def close(self, timeout: float) -> None:
+        deadline = time.monotonic() + timeout
+        for loop in self.loops:
+            loop.call_soon(loop.closing.set)
+        for loop in self.loops:
+            loop.join(max(0, deadline - time.monotonic()))
+
+
+# apus/worker/handler_threads.py
+
+class HandlerThread(threading.Thread):
+    """A daemon thread, because a function may hang. Threads that the function starts are not daemons, just as if it ran in the main thread."""
+
+    def __init__(self, target: collections.abc.Callable[[], None], name: str) -> None:
+        self.has_started = False
+        super().__init__(target=target, name=name, daemon=True)
+
+    @property
+    def daemon(self) -> bool:
+        """Read once to start this thread, and afterwards by the threads that inherit from it."""
+        return not self.has_started
+
+    @daemon.setter
+    def daemon(self, _: bool) -> None:
+        raise RuntimeError("cannot set daemon status of active thread")
+
+    def run(self) -> None:
+        self.has_started = True
+        super().run()
+
+
+class HandlerThreads:
+    """A pool that grows on demand. Threads are reused, because functions keep connections in `threading.local`."""
+
+    def __init__(self) -> None:
+        self.calls: queue.SimpleQueue[collections.abc.Callable[[], collections.abc.Callable[[], None]] | None] = queue.SimpleQueue()
+        self.idle = threading.Semaphore(0)
+        self.count = 0
+
+    def submit(self, call: collections.abc.Callable[[], collections.abc.Callable[[], None]]) -> None:
+        """`call` returns its completion. That runs once the thread counts as idle, so that the next call does not start another thread."""
+        self.calls.put(call)
+        if not self.idle.acquire(blocking=False):
+            HandlerThread(self._work, f"apus-handler_{self.count}").start()
+            self.count += 1
+
+    def _work(self) -> None:
+        while call := self.calls.get():
+            complete = call()
+            self.idle.release()
+            complete()
+            del call, complete
+
+    def close(self) -> None:
+        for _ in range(self.count):
+            self.calls.put(None)
+
+
+# apus/worker/runner.py
+
+class Runner:
+    """Create it inside the plain lifespan hooks: each job starts with a copy of the context variables of that moment.
+
+    `replaces_blocked_loop`: calls that wait behind a blocking function move to a new loop, which enters the `async` lifespan hooks again.
+    `on_tick` is called periodically with whether a loop is blocked.
+    """
+
+    def __init__(self, lifespan: Hooks, *, replaces_blocked_loop: bool, on_tick: collections.abc.Callable[[bool], None] | None = None) -> None:
+        self.on_tick = on_tick
+        self.replaces_blocked_loop = replaces_blocked_loop
+        self.variables = contextvars.copy_context()
+        self.threads = HandlerThreads()
+        self.loops = HandlerLoops(lifespan)
+        #: The jobs that have a call on a loop.
+        self.calls: dict[Job, LoopCall] = {}
+        self.closed = threading.Event()
+        threading.Thread(target=self._watch_loops, name="apus-watchdog", daemon=True).start()
+
+    @property
+    def has_blocked_loop(self) -> bool:
+        return any(loop.is_blocked for loop in self.loops.loops)
+
+    def start(self, job: Job, complete: collections.abc.Callable[[list[Outcome]], None]) -> None:
+        """`complete` is called in the thread that ran the function."""
+        if not job.definition.is_async:
+            self.threads.submit(lambda: functools.partial(complete, self.variables.copy().run(job.run, functools.partial(self._wait, job))))
+            return
+
+        async def run() -> None:
+            outcomes = await job.run_async()
+            del self.calls[job]
+            complete(outcomes)
+
+        call = self.calls[job] = LoopCall(run, job.name)
+        call.offer(self.loops.current())
+
+    def stop(self, job: Job, reason: str, *, cancels: bool = True) -> None:
+        """A thread cannot be interrupted: its function notices at `check` or `sleep`."""
+        if reason == "timeout" and job.thread and job not in self.calls and not job.definition.chunk:
+            # Logged now, since the function may never return.
+            job.log_timeout(stack=format_thread_stack(job.thread))
+        job.context._end(reason)
+        if cancels:
+            self.cancel(job)
+
+    def cancel(self, job: Job) -> bool:
+        """Returns False if that cannot stop the job, because it runs in a thread or blocks its loop."""
+        call = self.calls.get(job)
+        if call:
+            call.cancel()
+        return bool(call and not (call.loop and call.loop.is_blocked))
+
+    def stack(self, job: Job) -> str:
+        call = self.calls.get(job)
+        return format_thread_stack(call.loop.ident if call and call.loop else job.thread)
+
+    def close(self, timeout: float) -> None:
+        self.closed.set()
+        self.threads.close()
+        self.loops.close(timeout)
+
+    def _wait(self, job: Job, pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
+        call = self.calls[job] = LoopCall(lambda: pending, job.name, contextvars.copy_context())
+        if job.context.stopped:
+            call.cancel()
+        try:
+            return self.loops.wait_for(call)
+        finally:
+            del self.calls[job]
+
+    def _watch_loops(self) -> None:
+        while not self.closed.wait(TICK_SECONDS):
+            for loop in self.loops.loops if self.calls or self.has_blocked_loop else ():
+                loop.tick()
+            if self.on_tick:
+                self.on_tick(self.has_blocked_loop)
+            for call in list(self.calls.values()) if self.replaces_blocked_loop else ():
+                if not call.claim.locked() and call.offered_to and call.offered_to.is_blocked:
+                    # A loop that fails to start has logged why. The call stays where it is.
+                    with contextlib.suppress(Exception):
+                        call.offer(self.loops.unblocked())
+
+
+# apus/transport/link.py
+
+class Abandoned(Exception):
+    """The answer is not wanted any more."""
+
+
+class _Exchange(asyncio.Protocol):
+    """One connection, which has one question at a time."""
+
+    def __init__(self) -> None:
+        self.reader = ResponseParser("POST")
+        self.answer: asyncio.Future[Response] | None = None
+        self.is_closed = False
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = typing.cast(asyncio.Transport, transport)
+        if opened := getattr(transport.get_extra_info("socket"), "_sock", None):
+            fork_guard.sockets.add(opened)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.is_closed = True
+        if self.answer and not self.answer.done():
+            self.answer.set_exception(error or ConnectionResetError("it has closed the connection"))
+
+    def eof_received(self) -> None:
+        self.is_closed = True
+        self.data_received(b"")
+
+    def data_received(self, data: bytes) -> None:
+        if not self.answer or self.answer.done():
+            # Nobody has asked for that.
+            return self.transport.abort()
+        try:
+            answer = self.reader.take(data)
+        except ConnectionError as error:
+            return self.answer.set_exception(error)
+        if answer:
+            self.reader = ResponseParser("POST")
+            self.is_closed = self.is_closed or answer.is_last
+            self.answer.set_result(answer)
+
+
+class Link:
+    """One connection to the current node, for one purpose."""
+
+    def __init__(self, nodes: NodeList, headers: dict[str, str] | None = None) -> None:
+        self.nodes = nodes
+        self.headers = headers
+        self.exchange: _Exchange | None = None
+        self.node = -1
+        self.is_cut = False
+        #: Of the last request, which the next one often has, too.
+        self.head: tuple[Address | None, str, bytes] = None, "", b""
+        #: When the answer has to be there. One timer looks after all of them.
+        self.deadline = math.inf
+        self.timer: asyncio.TimerHandle | None = None
+
+    def set_headers(self, headers: dict[str, str]) -> None:
+        """With each request from now on."""
+        self.headers, self.head = headers, (None, "", b"")
+
+    def look(self) -> None:
+        loop = asyncio.get_running_loop()
+        self.timer = None
+        if loop.time() >= self.deadline and self.exchange:
+            self.exchange.transport.abort()
+        elif self.deadline < math.inf:
+            self.timer = loop.call_later(1, self.look)
+
+    def request(self, address: Address, path: str, body: bytes) -> bytes:
+        if self.head[:2] != (address, path):
+            self.head = address, path, request_head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
+        return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self.head[2], len(body), body)
+
+    async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
+        """Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help.
+
+        `read` makes something of the answer. It raises a `ValueError` if that is not what a node says.
+        """
+        node = self.nodes.current
+        address = self.nodes.addresses[node]
+        loop = asyncio.get_running_loop()
+        self.is_cut = False
+        try:
+            exchange = self.exchange
+            if exchange is None or exchange.is_closed or self.node != node:
+                self.close()
+                _, exchange = await asyncio.wait_for(loop.create_connection(
+                    _Exchange, address.host, address.port, ssl=tls_context() if address.is_secure else None), min(timeout, 10))
+                self.exchange, self.node = exchange, node
+            if self.is_cut:
+                raise Abandoned
+            if exchange.is_closed:
+                raise ConnectionResetError("it has closed the connection")
+            answer = exchange.answer = loop.create_future()
+            self.deadline = loop.time() + timeout
+            self.timer = self.timer or loop.call_later(1, self.look)
+            exchange.transport.write(self.request(address, path, body))
+            status, retry_after, text, _ = await answer
+        except (OSError, asyncio.TimeoutError) as error:
+            self.close()
+            self.nodes.fail(node)
+            raise Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from None
+        except BaseException:
+            # Nobody may get the answer that is still to come.
+            self.close()
+            raise
+        finally:
+            self.deadline = math.inf
+        if status < 300:
+            with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
+                return read(text.decode())
+        self.nodes.read(node, status, retry_after, text, None)
+        self.nodes.fail(node)
+        raise Unavailable(f"{address.name} has given an answer that no node gives: {text[:200]!r}")
+
+    def abandon(self) -> None:
+        """Whoever waits for an answer goes on at once."""
+        self.is_cut = True
+        if self.exchange and self.exchange.answer and not self.exchange.answer.done():
+            self.exchange.answer.set_exception(Abandoned())
+
+    def close(self) -> None:
+        if self.exchange:
+            self.exchange.transport.abort()
+            self.exchange = None
+
+
+# apus/worker/responses.py
+
+_LEASES_START = re.compile(r'\s*\{\s*"leases"\s*:\s*\[\s*')
+_SEPARATOR = re.compile(r"[\s,]*")
+_decode_prefix = json.JSONDecoder().raw_decode
+
+
+class LeaseResponse(typing.NamedTuple):
+    #: Each lease, parsed and as text. The text goes to a child process, so that a large payload is not serialized again.
+    leases: list[tuple[dict[str, typing.Any], str]]
+    stop: list[dict[str, str]]
+    verdicts: list[dict[str, typing.Any]]
+
+    @staticmethod
+    def parse(text: str) -> LeaseResponse:
+        if start := _LEASES_START.match(text):
+            position, leases = start.end(), []
+            while text[position] != "]":
+                leased, end = _decode_prefix(text, position)
+                leases.append((leased, text[position:end]))
+                position = _skip_separator(text, end)
+            rest = json.loads("{" + text[_skip_separator(text, position + 1):])
+        else:
+            # A proxy may have reordered the members.
+            rest = json.loads(text)
+            leases = [(leased, json.dumps(leased)) for leased in rest["leases"]]
+        return LeaseResponse(leases, list(rest["stop"]), list(rest.get("outcomes", ())))
+
+
+def _skip_separator(text: str, position: int) -> int:
+    return typing.cast("re.Match[str]", _SEPARATOR.match(text, position)).end()
+
+
+def parse_verdicts(text: str) -> list[dict[str, typing.Any]]:
+    return list(json.loads(text)["outcomes"])
+
+
+# apus/worker/reporter.py
+
+#: A lease request without a response after this long is waiting for tasks, so outcomes cannot wait for the next one.
+_PIGGYBACK_SECONDS = 0.005
+
+
+class Backoff:
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self.seconds = 0.05
+
+    def next_delay(self) -> float:
+        delay, self.seconds = self.seconds * random.uniform(0.5, 1), min(2, self.seconds * 2)
+        return delay
+
+
+class Reporter:
+    """Most outcomes go with the next lease request. While a lease request is waiting, they are sent on a second connection."""
+
+    def __init__(self, nodes: NodeList) -> None:
+        self.link = Link(nodes)
+        self.queued: collections.deque[Outcome] = collections.deque()
+        #: From a rejected batch. They are sent one by one, to find the outcome that caused the rejection.
+        self.suspects: collections.deque[Outcome] = collections.deque()
+        self.in_flight: set[str] = set()
+        #: From when on queued outcomes use the second connection.
+        self.send_at = 0.0
+        self.wakeup = asyncio.Event()
+        #: Some Python versions lose a cancellation that coincides with a timeout, so loops also check this.
+        self.is_closed = False
+
+    @property
+    def leases(self) -> list[str]:
+        """They stay held until their outcomes are acknowledged."""
+        return [*self.in_flight, *(outcome.lease for outcome in (*self.suspects, *self.queued))]
+
+    def add(self, outcome: Outcome) -> None:
+        self.queued.append(outcome)
+        if self.send_at < math.inf:
+            self.wakeup.set()
+
+    def hold(self, request_time: float) -> None:
+        """Holds outcomes back for a moment after a lease request was sent. Infinity: the next request is imminent."""
+        self.send_at = request_time + _PIGGYBACK_SECONDS
+        if self.queued:
+            self.wakeup.set()
+
+    def take_batch(self) -> list[Outcome]:
+        batch: list[Outcome] = []
+        size = 0
+        while self.queued and len(batch) < MAX_BATCH_OUTCOMES:
+            size += len(self.queued[0].member)
+            if batch and size > MAX_BATCH_BYTES:
+                break
+            batch.append(self.queued.popleft())
+        return batch
+
+    def requeue(self, batch: list[Outcome]) -> None:
+        self.queued.extendleft(reversed(batch))
+
+    def handle_verdicts(self, batch: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> bool:
+        """Queues again what no node could record. Returns whether all was acknowledged."""
+        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts):]
+        self.queued.extend(unrecorded)
+        return not unrecorded
+
+    def handle_rejection(self, batch: list[Outcome], error: Refused) -> None:
+        log.error("the cluster rejected outcomes: %s", error)
+        if len(batch) == 1:
+            batch = [] if batch[0].is_replacement else [batch[0].replacement(error)]
+        self.suspects.extend(batch)
+        self.wakeup.set()
+
+    async def run(self) -> None:
+        backoff = Backoff()
+        while not self.is_closed:
+            await self.wakeup.wait()
+            self.wakeup.clear()
+            while not self.is_closed and (self.suspects or self.queued and self.send_at < math.inf):
+                if (delay := self.send_at - time.monotonic()) > 0 and not self.suspects:
+                    await asyncio.sleep(delay)
+                elif await self.send([self.suspects.popleft()] if self.suspects else self.take_batch()):
+                    backoff.reset()
+                else:
+                    await asyncio.sleep(backoff.next_delay())
+
+    async def send(self, batch: list[Outcome]) -> bool:
+        """Returns False if the outcomes must be sent again later."""
+        leases = {outcome.lease for outcome in batch}
+        self.in_flight |= leases
+        try:
+            body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
+            return self.handle_verdicts(batch, await self.link.post("/api/leases/outcomes", body, 30, parse_verdicts))
+        except Unavailable as error:
+            log.warning("could not report an outcome, and will retry: %s", error)
+            self.requeue(batch)
+            return False
+        except Refused as error:
+            self.handle_rejection(batch, error)
+            return True
+        except asyncio.CancelledError:
+            self.requeue(batch)
+            raise
+        finally:
+            self.in_flight -= leases
+
+    async def flush(self) -> None:
+        """Waits until `run` has had every outcome acknowledged."""
+        while self.leases:
+            self.send_at = 0
+            self.wakeup.set()
+            await asyncio.sleep(0.01)
+
+
+# apus/worker/session.py
+
+#: How long the next lease request waits for attempts that just started. Most end at once, and their outcomes then go with that request.
+LINGER_SECONDS = 0.002
+
+
+@dataclasses.dataclass(frozen=True)
+class SessionConfig:
+    #: The worker's name in the cluster.
+    name: str
+    task_types: list[str]
+    queues: list[str]
+    #: The most tasks held at once. For a chunk function, the size of a chunk.
+    slots: int
+    lease_seconds: float
+    app: str
+    #: How long a chunk waits for more tasks. None: each task runs alone.
+    chunk_seconds: float | None
+
 
 @dataclasses.dataclass(eq=False)
-class ThreadChunkDesk(ThreadDesk):
-    """Gathers tasks until there are enough, or the first one has waited for long enough."""
+class Attempt:
+    lease: str
+    task: dict[str, typing.Any]
+    #: The lease and its task as JSON.
+    text: str
+    deadline: float
+    #: What runs it: a job or a process. None while it is waiting.
+    executor: typing.Any = None
+    #: Why its result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`.
+    stop_reason: str = ""
+    #: The cluster no longer counts the lease as held.
+    is_lost: bool = False
+    #: For how many ticks its function has kept running after it should have stopped.
+    overdue_ticks: int = 0
+    #: For a child that runs one job at a time: which of its jobs this is, and the progress that was last sent.
+    job_number: int = 0
+    sent_progress: bytes = b""
 
-    gathered: dict[str, tuple[dict[str, typing.Any], Running]] = dataclasses.field(default_factory=dict)
-    change: threading.Condition = dataclasses.field(default_factory=threading.Condition)
+    @property
+    def name(self) -> str:
+        return f"the handler of {self.task['task_type']!r} (task {self.task['id']})"
 
-    def begin(self, worker: Worker, threads: HandlerThreads, lease: str, task: dict[str, typing.Any], running: Running) -> None:
-        with self.change:
-            self.gathered[lease] = task, running
-            self.change.notify()
-            if len(self.gathered) == 1:
-                threads.begin(lambda: self.run(worker))
 
-    def run(self, worker: Worker) -> None:
-        with self.change:
-            self.change.wait_for(lambda: len(self.gathered) >= self.slots, self.chunk.within if self.chunk else 0)
-            gathered, self.gathered = self.gathered, {}
-        tasks = [task for task, _ in gathered.values()]
-        whole: dict[str, typing.Any] = tasks[0] | {
-            "id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "payload": [task["payload"] for task in tasks]}
-        together = Running(worker._context(whole), self, over_at=max(running.over_at for _, running in gathered.values()))
-        for _, running in gathered.values():
-            running.chunk = together
-        worker._run({lease: running for lease, (_, running) in gathered.items()}, whole, together)
+class LeaseSession(abc.ABC):
+    """One worker as the cluster sees it: requests tasks, keeps their leases, and reports outcomes. Subclasses run the functions.
 
+    A lease is *waiting* (for a process, or for its chunk to fill), then *running*, then *finished*, until a node acknowledges its outcome.
+    Every request lists the leases in these states that are not lost; the cluster gives any other to another worker.
+
+    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, and no task is twice in one chunk.
+    All methods run on one event loop.
+    """
+
+    def __init__(self, config: SessionConfig, nodes: NodeList) -> None:
+        self.config = config
+        self.nodes = nodes
+        #: Waiting and running, by lease.
+        self.attempts: dict[str, Attempt] = {}
+        self.waiting: list[Attempt] = []
+        self.stuck_count = 0
+        self.link = Link(nodes, self._headers())
+        self.reporter = Reporter(nodes)
+        self.is_draining = False
+        self.last_response_at = -math.inf
+        #: Why the last request failed.
+        self.last_error = ""
+        #: By task type and kind of outcome.
+        self.outcome_counts: collections.Counter[tuple[str, str]] = collections.Counter()
+        #: The leases of the last response that have not finished.
+        self._newest: set[str] = set()
+        self._wakeup = asyncio.Event()
+        self._is_polling_without_capacity = False
+        self._chunk_timer: asyncio.TimerHandle | None = None
+        self._chunk_due = math.inf
+
+    @property
+    @abc.abstractmethod
+    def capacity(self) -> int:
+        """How many more tasks it can accept now."""
+
+    @abc.abstractmethod
+    def launch(self, attempts: list[Attempt]) -> int:
+        """Starts a prefix of the attempts, or all as one chunk, and sets their `executor`. Returns how many, or 0 if none can start now."""
+
+    @abc.abstractmethod
+    def interrupt(self, attempt: Attempt) -> None:
+        """Stops the function that runs the attempt."""
+
+    def rebalance(self, attempts: list[Attempt]) -> None:  # noqa: B027
+        """Called with the attempts of the last response that did not finish at once."""
+
+    def log_failure(self, failure: FailedAttempt) -> None:
+        """For a failure that no job has logged."""
+        failure.write()
+
+    # Requests
+
+    async def run(self) -> None:
+        """Returns once the session is drained. Raises `Refused` if the cluster rejects the worker."""
+        tasks = [asyncio.create_task(self._poll()), asyncio.create_task(self.reporter.run())]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            done.pop().result()
+        finally:
+            self.reporter.is_closed = True
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    async def _poll(self) -> None:
+        backoff = Backoff()
+        while not self.reporter.is_closed and (self.attempts or not self.is_draining):
+            await self._linger()
+            if not (self.capacity > 0 or self.attempts or self.reporter.leases):
+                # A request for no tasks without any lease would deregister the worker.
+                await self._sleep(1)
+            elif await self._request_leases():
+                backoff.reset()
+            else:
+                await self._sleep(backoff.next_delay())
+        await self.reporter.flush()
+
+    async def _request_leases(self) -> bool:
+        """Returns False if no node responded."""
+        outcomes = self.reporter.take_batch()
+        capacity = 0 if self.is_draining else max(0, self.capacity)
+        wait = 0 if self.last_response_at < 0 else 1 if outcomes or self.is_draining else 20 if capacity else 5
+        holding = [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
+        body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
+        if outcomes:
+            body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
+        self.reporter.hold(time.monotonic())
+        self._is_polling_without_capacity = not capacity and not self.is_draining
+        try:
+            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
+        except Refused as error:
+            if not outcomes:
+                raise
+            self.reporter.handle_rejection(outcomes, error)
+            return True
+        except (Abandoned, Unavailable, asyncio.CancelledError) as error:
+            self.reporter.requeue(outcomes)
+            if isinstance(error, asyncio.CancelledError):
+                raise
+            if isinstance(error, Unavailable):
+                self._handle_unavailable(error)
+            return isinstance(error, Abandoned)
+        finally:
+            self._is_polling_without_capacity = False
+        self._handle_response(response, outcomes)
+        return True
+
+    def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
+        config = self.config
+        return to_json({
+            "worker": config.name, "task_types": config.task_types, "queues": config.queues, "lease_seconds": config.lease_seconds,
+            "max": most, "holding": holding, "wait": wait})
+
+    def _headers(self) -> dict[str, str]:
+        app = f", app={quote_header(self.config.app)}" if self.config.app else ""
+        about = f"host={quote_header(socket.gethostname())}, pid={os.getpid()}, slots={self.config.slots}, stuck={self.stuck_count}{app}"
+        return {"Apus-Worker": f"{about}, library={quote_header(f'python {__version__}')}"}
+
+    def _handle_unavailable(self, error: Unavailable) -> None:
+        self.reporter.hold(-math.inf)
+        self.last_error = str(error)
+        if not self.is_draining and not self.nodes.are_missed:
+            self.nodes.are_missed = True
+            log.warning("the lease request failed, retrying%s: %s", " at another node" if len(self.nodes.addresses) > 1 else "", error)
+
+    def _handle_response(self, response: LeaseResponse, outcomes: list[Outcome]) -> None:
+        if self.nodes.are_missed:
+            self.nodes.are_missed = False
+            log.info("connected to the cluster again")
+        self.last_response_at, self.last_error = time.monotonic(), ""
+        self.reporter.hold(math.inf)
+        self.reporter.handle_verdicts(outcomes, response.verdicts)
+        for stopped in response.stop:
+            if attempt := self.attempts.get(stopped["lease"]):
+                self.stop(attempt, stopped["reason"])
+        for leased, text in response.leases:
+            self._accept(Attempt(leased["lease"], leased["task"], text, self.last_response_at + leased["task"]["timeout"]))
+        self.dispatch()
+
+    async def _linger(self) -> None:
+        if self._newest:
+            await self._sleep(LINGER_SECONDS)
+            self.rebalance([self.attempts[lease] for lease in self._newest])
+            self._newest.clear()
+
+    async def _sleep(self, seconds: float) -> None:
+        self._wakeup.clear()
+        timer = asyncio.get_running_loop().call_later(seconds, self._wakeup.set)
+        await self._wakeup.wait()
+        timer.cancel()
+
+    # Attempts
+
+    def _accept(self, attempt: Attempt) -> None:
+        if self.config.chunk_seconds is not None:
+            # The notice that an earlier lease of this task is lost may not have arrived yet.
+            for earlier in [other for other in self.waiting if other.task["id"] == attempt.task["id"]]:
+                self.stop(earlier, "lost")
+            # Half of a task's timeout is left for the function.
+            self._chunk_due = min(self._chunk_due, time.monotonic() + min(self.config.chunk_seconds, attempt.task["timeout"] / 2))
+        self.attempts[attempt.lease] = attempt
+        self.waiting.append(attempt)
+        self._newest.add(attempt.lease)
+
+    def dispatch(self) -> None:
+        """Starts the waiting attempts that can start."""
+        if self._chunk_timer:
+            self._chunk_timer.cancel()
+        is_chunked = self.config.chunk_seconds is not None
+        while self.waiting:
+            if is_chunked and len(self.waiting) < self.config.slots and not self.is_draining and (delay := self._chunk_due - time.monotonic()) > 0:
+                self._chunk_timer = asyncio.get_running_loop().call_later(delay, self.dispatch)
+                return
+            if not (count := self.launch(self.waiting[:self.config.slots] if is_chunked else self.waiting)):
+                return
+            del self.waiting[:count]
+        self._chunk_due = math.inf
+
+    def handle_new_capacity(self) -> None:
+        """For capacity that a node cannot infer from an outcome, such as a new process. A waiting request is replaced to offer it."""
+        self.dispatch()
+        if self._is_polling_without_capacity and self.capacity > 0:
+            self.link.abandon()
+        elif not self.attempts and not self.last_error:
+            self._wakeup.set()
+
+    def stop(self, attempt: Attempt, reason: str) -> None:
+        """The attempt's result is no longer needed. A chunk runs on until that is true of all its tasks."""
+        attempt.is_lost = attempt.is_lost or reason in ("timeout", "lost")
+        if attempt.stop_reason:
+            return
+        attempt.stop_reason = reason
+        if attempt.executor is None:
+            self.finish(Outcome.released(attempt.lease))
+        elif not self.is_needed(attempt):
+            self.interrupt(attempt)
+
+    def is_needed(self, attempt: Attempt) -> bool:
+        """Whether the call that runs the attempt still has a task that is not stopped."""
+        if self.config.chunk_seconds is None:
+            return not attempt.stop_reason
+        return any(not other.stop_reason for other in self.attempts.values() if other.executor is attempt.executor)
+
+    def stop_timed_out(self) -> None:
+        """The cluster also reports timeouts, but it may be unreachable."""
+        now = time.monotonic()
+        for attempt in [attempt for attempt in self.attempts.values() if now > attempt.deadline]:
+            self.stop(attempt, "timeout")
+
+    def finish(self, outcome: Outcome) -> None:
+        """Only the first outcome of an attempt counts."""
+        attempt = self.attempts.pop(outcome.lease, None)
+        if attempt is None:
+            return
+        if attempt.executor is None:
+            self.waiting.remove(attempt)
+            self._chunk_due = self._chunk_due if self.waiting else math.inf
+        if outcome.kind == "release" and attempt.stop_reason == "timeout":
+            outcome = Outcome.failed(attempt.lease, error := timeout_error(attempt.task))
+            self.log_failure(FailedAttempt.of(attempt.task, error))
+        self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
+        self.reporter.add(outcome)
+        if attempt.lease in self._newest:
+            self._newest.remove(attempt.lease)
+            if not self._newest:
+                self._wakeup.set()
+        if self.is_draining and not self.attempts:
+            self._wake_request()
+
+    def reconfigure(self, config: SessionConfig) -> None:
+        """Applies the task types of reloaded code."""
+        self.config = config
+        self.link.set_headers(self._headers())
+
+    def set_stuck_count(self, count: int) -> None:
+        if count != self.stuck_count:
+            self.stuck_count = count
+            self.link.set_headers(self._headers())
+
+    # Shutdown
+
+    def drain(self) -> None:
+        """Takes no more tasks. Those in a response that is in transit go to other workers, since the next request does not list them."""
+        self.is_draining = True
+        self.dispatch()
+        self._wake_request()
+
+    def _wake_request(self) -> None:
+        self.link.abandon()
+        self._wakeup.set()
+
+    async def leave(self) -> None:
+        """After `run` has ended: releases all attempts, tries each node once with the remaining outcomes, and deregisters the worker."""
+        if self._chunk_timer:
+            self._chunk_timer.cancel()
+        if self.attempts:
+            log.warning("%d tasks did not finish before the worker stopped, and will run elsewhere", len(self.attempts))
+        for lease in list(self.attempts):
+            self.finish(Outcome.released(lease))
+        try:
+            tries = len(self.nodes.addresses)
+            while tries and (batch := self.reporter.take_batch()):
+                tries -= not await self.reporter.send(batch)
+            with contextlib.suppress(Refused, Unavailable):
+                await self.reporter.link.post("/api/leases", self._request_body(0, [], 0), 5, LeaseResponse.parse)
+        finally:
+            self.link.close()
+            self.reporter.link.close()
+
+
+async def close_sessions(running: dict[typing.Any, asyncio.Task[None]], timeout: float) -> None:
+    """Cancels the `run` task of each session, and lets the session leave the cluster."""
+
+    async def close(session: LeaseSession, task: asyncio.Task[None]) -> None:
+        task.cancel()
+        await asyncio.wait([task])
+        await session.leave()
+
+    if running:
+        await asyncio.wait([asyncio.create_task(close(session, task)) for session, task in running.items()], timeout=timeout)
+
+
+# apus/worker/startup.py
+
+def sanitize_worker_name(text: str) -> str:
+    return re.sub(r"[^a-z0-9._-]", "-", text.lower()).lstrip("._-")[:40] or "worker"
+
+
+def scheduled_types(registry: Registry) -> list[str]:
+    return sorted({definition.name for definition in registry.definitions.values() if definition.schedule})
+
+
+def warn_of_undeclared_schedules(nodes: collections.abc.Sequence[str], task_types: list[str], token: str | None = None) -> None:
+    """Runs in a thread, because a node may be slow to respond."""
+
+    def check() -> None:
+        with contextlib.suppress(Refused, Unavailable, LookupError, TypeError):
+            schedules = Client(*nodes, timeout=5, token=token).call("GET", "/api/schedules")["schedules"]
+            if missing := sorted(set(task_types) - {schedule["task"]["task_type"] for schedule in schedules}):
+                log.warning("the schedule of %s is not declared, so it will not fire: run `python -m apus declare`", ", ".join(missing))
+
+    if task_types:
+        threading.Thread(target=check, name="apus-schedules", daemon=True).start()
+
+
+def describe_skipped_hooks(registry: Registry) -> str:
+    """Names the application's `async` `around` hooks if there are plain functions, which they do not wrap."""
+    hooks = [inspect.unwrap(hook) for is_async, hook in registry._around.all if is_async]
+    names = [hook.__name__ for hook in hooks if not hook.__module__.startswith("apus.")]
+    plain = sorted({definition.name for definition in registry.definitions.values() if not definition.is_async})
+    if not names or not plain:
+        return ""
+    return f"the async hook {', '.join(names)} wraps only async functions, not {', '.join(plain):.200}; a hook without `async` wraps all"
+
+
+# apus/worker/thread_sessions.py
+
+#: How long a function may keep running after its attempt is over before it counts as stuck.
+_STUCK_THREAD_SECONDS = 10
+
+
+class ThreadSession(LeaseSession):
+    def __init__(self, config: SessionConfig, nodes: NodeList, runner: Runner, environment: JobEnvironment) -> None:
+        super().__init__(config, nodes)
+        self.runner = runner
+        self.environment = environment
+        self.loop = asyncio.get_running_loop()
+
+    @property
+    def capacity(self) -> int:
+        return self.config.slots - len(self.attempts)
+
+    def launch(self, attempts: list[Attempt]) -> int:
+        group = attempts[:1] if self.config.chunk_seconds is None else attempts
+        job = Job([{"lease": attempt.lease, "task": attempt.task} for attempt in group], self.environment)
+        for attempt in group:
+            attempt.executor = job
+        self.runner.start(job, self._complete_from_thread)
+        return len(group)
+
+    def interrupt(self, attempt: Attempt) -> None:
+        job: Job = attempt.executor
+        # An `async` function that takes a `Context` is expected to poll it, and is cancelled only once it is overdue.
+        takes_context = job.definition.has_payload and len(job.definition.signature.parameters) > 1
+        self.runner.stop(job, attempt.stop_reason, cancels=not takes_context)
+
+    def _complete_from_thread(self, outcomes: list[Outcome]) -> None:
+        # The loop is closed if the worker has stopped, and then it has released the lease.
+        with contextlib.suppress(RuntimeError):
+            self.loop.call_soon_threadsafe(self._complete, outcomes)
+
+    def _complete(self, outcomes: list[Outcome]) -> None:
+        was_lost = any(attempt.is_lost for outcome in outcomes if (attempt := self.attempts.get(outcome.lease)))
+        for outcome in outcomes:
+            self.finish(outcome)
+        if was_lost:
+            self.handle_new_capacity()
+
+    def tick(self) -> None:
+        """Finds the functions that keep running after their attempts."""
+        self.stop_timed_out()
+        limit, stuck = _STUCK_THREAD_SECONDS / TICK_SECONDS, 0
+        by_job: dict[Job, list[Attempt]] = {}
+        for attempt in self.attempts.values():
+            by_job.setdefault(attempt.executor, []).append(attempt)
+        for job, (first, *others) in by_job.items():
+            if not all(attempt.is_lost for attempt in (first, *others)):
+                continue
+            first.overdue_ticks += 1
+            if first.overdue_ticks == limit and self.runner.cancel(job):
+                log.warning("%s is still running %d s after its attempt ended, so it is cancelled", job.name, _STUCK_THREAD_SECONDS)
+            elif first.overdue_ticks == limit:
+                log.error("%s is still running %d s after its attempt ended, and keeps its slot\n%s",
+                          job.name, _STUCK_THREAD_SECONDS, self.runner.stack(job))
+            # A cancelled function has as long again to end.
+            if first.overdue_ticks >= (limit if job.thread else 2 * limit):
+                stuck += 1 + len(others)
+        self.set_stuck_count(stuck)
+
+
+class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
+    """Resolves host names. The default executor delays the exit, and stops working once the main thread has ended."""
+
+    def submit(  # type: ignore[override]
+        self, function: collections.abc.Callable[..., typing.Any], /, *arguments: typing.Any,
+    ) -> concurrent.futures.Future[typing.Any]:
+        future: concurrent.futures.Future[typing.Any] = concurrent.futures.Future()
+
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(function(*arguments))
+                except Exception as error:  # noqa: BLE001  The caller gets it.
+                    future.set_exception(error)
+
+        threading.Thread(target=run, name="apus-resolver", daemon=True).start()
+        return future
+
+
+class SessionThread(threading.Thread):
+    """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
+
+    def __init__(self, make_sessions: collections.abc.Callable[[], list[ThreadSession]], registered: threading.Event) -> None:
+        super().__init__(name="apus-leases", daemon=True)
+        self.make_sessions = make_sessions
+        #: Set once the cluster knows the types of all sessions.
+        self.registered = registered
+        self.stop_at = math.inf
+        #: Why it ended, unless it was told to.
+        self.error: BaseException | None = None
+        self.has_unfinished_jobs = False
+        self._wake: collections.abc.Callable[[], object] = lambda: None
+
+    def stop(self, deadline: float) -> None:
+        """From any thread, and from signal handlers."""
+        self.stop_at = min(self.stop_at, deadline)
+        with contextlib.suppress(RuntimeError):
+            self._wake()
+
+    def run(self) -> None:
+        try:
+            asyncio.run(self._serve())
+        except BaseException as error:  # noqa: BLE001  `Worker.run` raises it.
+            self.error = error
+
+    async def _serve(self) -> None:
+        loop, wakeup = asyncio.get_running_loop(), asyncio.Event()
+        loop.set_default_executor(_DaemonExecutor())
+        self._wake = lambda: loop.call_soon_threadsafe(wakeup.set)
+        running = {session: asyncio.create_task(session.run()) for session in self.make_sessions()}
+        for task in running.values():
+            task.add_done_callback(lambda _: wakeup.set())
+        try:
+            while self._supervise(running):
+                timer = loop.call_later(TICK_SECONDS if self.registered.is_set() else 0.01, wakeup.set)
+                await wakeup.wait()
+                wakeup.clear()
+                timer.cancel()
+        finally:
+            for session in running:
+                for attempt in list(session.attempts.values()):
+                    self.has_unfinished_jobs = True
+                    session.stop(attempt, "shutdown")
+            await close_sessions(running, FINAL_REQUEST_SECONDS)
+
+    def _supervise(self, running: dict[ThreadSession, asyncio.Task[None]]) -> bool:
+        """Returns whether to go on. Raises the error of a session that has failed."""
+        for session, task in running.items():
+            if task.done():
+                task.result()
+            if self.stop_at < math.inf and not session.is_draining:
+                session.drain()
+            if self.registered.is_set():
+                session.tick()
+        if all(session.last_response_at > -math.inf for session in running):
+            self.registered.set()
+        if self.stop_at == math.inf and all(session.stuck_count >= session.config.slots for session in running):
+            log.critical("every slot is held by a stuck handler: exiting, so that the worker can be restarted")
+            self.error = SystemExit(EXIT_ALL_STUCK)
+        return not self.error and time.monotonic() < self.stop_at and not all(task.done() for task in running.values())
+
+
+# apus/worker/threaded.py
 
 class Worker(Registry, ProcessLocal):
-    """Runs handlers for tasks, in threads; those that are `async` on one event loop.
+    """Runs task functions in threads, and `async` ones on one event loop. It cannot kill a function; `python -m apus worker` can.
 
-    - `slots`: how many tasks at a time.
-    - `name`: what the cluster calls it, followed by a part that differs in each process.
-    - `lease_seconds`: how long nobody may hear of this process before its tasks are given to others. Handlers may take longer.
-    - `stop_seconds`: how long `stop` waits for handlers that run.
-    - `app`: what the cluster calls the program and its version, such as "shop 41".
-    - `token`: for a cluster that wants one; without it, that of `APUS_TOKEN` is sent, if there is one.
+    - `slots`: how many tasks run at once.
+    - `name`: its name in the cluster, to which each process adds a unique suffix.
+    - `lease_seconds`: how long this process may be silent before its tasks go to other workers. Functions may run longer.
+    - `stop_seconds`: how long `stop` waits for running functions.
+    - `app`: the name and version of the application, such as "shop 41".
+    - `token`: the API token; the default is `APUS_TOKEN`.
     """
 
     def __init__(
@@ -3653,114 +4754,36 @@ class Worker(Registry, ProcessLocal):
         self.app = app
         self._urls = nodes
         self._token = token
-        self._made_name = ""
-        self._signals: dict[signal.Signals, typing.Any] = {}
+        self._generated_name = ""
+        self._previous_handlers: dict[signal.Signals, typing.Any] = {}
         ProcessLocal.__init__(self)
 
     def _reset(self) -> None:
-        # In the child of a handler signals do what they did before the worker.
-        self._give_back_signals()
-        if self.name == self._made_name:
-            self.name = self._made_name = self._unique_name()
-        self._id = os.urandom(4).hex()
-        self._running: dict[str, Running] = {}
-        self._lock = threading.Lock()
-        self._outcomes: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
-        self._loops = HandlerLoops(self._lifespan)
+        # A child that a function forks must react to signals as it would without the worker.
+        self._restore_signal_handlers()
+        if self.name == self._generated_name:
+            self.name = self._generated_name = f"{sanitize_worker_name(socket.gethostname())}-{os.getpid()}-{os.urandom(3).hex()}"
+        self._suffix = os.urandom(4).hex()
         self._stop_at: float | None = None
-        self._has_heard_signal = False
-        self._desks: list[ThreadDesk] = []
-        self._herald: ProgressSender | None = None
+        self._was_signalled = False
+        self._sessions: SessionThread | None = None
         self._client: Client | None = None
-        self._has_asked = threading.Event()
-        self._is_over = threading.Event()
-        self._do_all_hang = False
-        #: Slots whose handlers go on after their attempts.
-        self._stuck = 0
-        self._fault: BaseException | None = None
-
-    @staticmethod
-    def _unique_name() -> str:
-        host = re.sub(r"[^a-z0-9._-]", "-", socket.gethostname().lower()).lstrip("._-")[:40] or "worker"
-        return f"{host}-{os.getpid()}-{os.urandom(3).hex()}"
-
-    def _name_of_process(self) -> str:
-        """Two processes of one name would take each other's tasks away."""
-        return self.name if self.name == self._made_name else f"{self.name[:MAX_NAME_BYTES - len(self._id) - 1]}-{self._id}"
-
-    # Running
+        self._registered = threading.Event()
 
     def run(self, *, signals: bool = True) -> None:
-        """Works until `stop` is called, or, with `signals`, until SIGTERM or SIGINT comes. A second signal ends the process at once.
+        """Works until `stop` is called or, with `signals`, until SIGTERM or SIGINT. A second signal exits the process at once.
 
-        Raises `SystemExit` with code 75 once each slot has a handler that goes on though its attempt is over.
+        Raises `SystemExit` with code 75 once every slot is held by a function that keeps running after its attempt.
         """
-        if not self.handlers:
-            others = ", ".join(sorted(default_registry.handlers))
-            raise ValueError(
-                f"this worker has no functions. Those that @apus.task has decorated run by apus.work(...): {others}" if others
-                else "no function is registered: decorate one with @apus.task, and import its module here")
-        with self._lifespan.enter():
-            self._work(signals)
-
-    def _work(self, signals: bool) -> None:
-        fork_guard.check()
-        nodes = Transport(self._urls, self._token)
-        self._herald = ProgressSender(nodes)
-        self._client = Client(*self._urls, token=self._token)
-        self._loops = HandlerLoops(self._lifespan)
-        if self._lifespan.all and any(self.definition(name).is_async for name in self.handlers):
-            # A worker that cannot open what its functions need takes no tasks.
-            self._loops.free()
-        self._is_over.clear()
-        if signals and threading.current_thread() is threading.main_thread():
-            for number in STOP_SIGNALS:
-                self._signals[number] = signal.signal(number, self._hear)
-        reporter = self._keep("apus-reporter", lambda: self._report(nodes))
-        self._keep("apus-watch", self._watch)
-        threads = HandlerThreads()
-        log.info("worker %s serves %s", self._name_of_process(), ", ".join(sorted(self.handlers)))
-        chunks = [definition for name in self.handlers if (definition := self.definition(name)).chunk and definition.name == name]
-        self._desks = [ThreadDesk("", self.slots)] if len(chunks) < len(self.handlers) else []
-        scheduled = {name for name in self.handlers if self.definition(name).schedule and self.definition(name).name == name}
-        warn_of_undeclared_schedules(self._urls, scheduled, self._token)
-        self._desks += [ThreadChunkDesk(f".{number}", definition.chunk or 1, definition) for number, definition in enumerate(chunks)]
-        asking = [self._keep("apus-poll", functools.partial(self._poll, nodes, threads, desk)) for desk in self._desks]
-        try:
-            # This thread does nothing else: a signal that comes just before it waits for an answer would be heard after that.
-            is_told = False
-            while asking and not self._fault and (self._stop_at is None or time.monotonic() < self._stop_at + EXIT_SECONDS / 4):
-                asking[0].join(TICK_SECONDS)
-                if self._has_heard_signal and not is_told:
-                    # A signal handler must not write to the log.
-                    is_told = True
-                    log.info(DRAINING_MESSAGE, self.stop_seconds)
-                asking = [thread for thread in asking if thread.is_alive()]
-            if self._fault:
-                raise self._fault
-        finally:
-            end = max(time.monotonic(), self._stop_at or 0) + EXIT_SECONDS
-            self._is_over.set()
-            self._wake()
-            threads.end()
-            # What `lifespan` says has the rest of `stop_seconds` to end.
-            self._loops.end(patience=max(EXIT_SECONDS / 4, (self._stop_at or 0) - time.monotonic()))
-            if self._has_heard_signal or self._do_all_hang and self._signals:
-                is_hanging = any(not running.has_ended for running in list(self._running.values()))
-                exit_by(end, EXIT_ALL_STUCK if self._do_all_hang else 0, is_hanging=is_hanging)
-            self._outcomes.put(None)
-            # The rest is for what the program does at its exit.
-            reporter.join(max(0, end - EXIT_SECONDS / 2 - time.monotonic()))
-            self._herald.end()
-            self._give_back_signals()
+        self._run(signals, contextlib.nullcontext())
 
     @contextlib.contextmanager
     def running(self) -> collections.abc.Iterator[Worker]:
-        """Works in a thread until the `with` block ends. By its beginning the cluster knows the worker's types."""
+        """Works in a thread until the `with` block ends. The block starts once the cluster knows the worker's task types."""
         thread = threading.Thread(target=self.run, kwargs={"signals": False}, name="apus-worker")
         thread.start()
         try:
-            while thread.is_alive() and not self._has_asked.wait(0.1):
+            while thread.is_alive() and not self._registered.wait(0.1):
                 pass
             yield self
         finally:
@@ -3768,273 +4791,15 @@ class Worker(Registry, ProcessLocal):
             thread.join()
 
     def stop(self) -> None:
-        """Takes no more tasks; `run` returns when those that run have ended, or after `stop_seconds`. From any thread, and from signal handlers."""
+        """Takes no more tasks. `run` returns once the running ones end, or after `stop_seconds`. Safe in any thread and in signal handlers."""
         if self._stop_at is None:
-            # No call can wait for longer than some years.
+            # Timeouts above a few years overflow.
             self._stop_at = time.monotonic() + min(self.stop_seconds, 1e7)
-        self._wake()
-
-    def _wake(self) -> None:
-        """Has `_poll` look around now. What may be on its way in an answer is given to others at once: the next request does not name it."""
-        for desk in self._desks:
-            desk.wake()
-
-    def _hear(self, number: int, _: types.FrameType | None) -> None:
-        if self._has_heard_signal:
-            telling = threading.Thread(target=self._let_go, daemon=True)
-            telling.start()
-            telling.join(FINAL_REQUEST_SECONDS)
-            exit_now(128 + number)
-        self._has_heard_signal = True
-        self.stop()
-
-    def _let_go(self) -> None:
-        """What runs goes to others now, and not only when its lease is over."""
-        outcomes = [Outcome.released(lease) for lease, running in list(self._running.items()) if not running.has_ended]
-        if outcomes:
-            self._tell(Transport(self._urls, self._token), outcomes)
-
-    def _give_back_signals(self) -> None:
-        while self._signals:
-            number, handler = self._signals.popitem()
-            with contextlib.suppress(ValueError):
-                signal.signal(number, handler or signal.SIG_DFL)
-
-    def _keep(self, name: str, work: collections.abc.Callable[[], None]) -> threading.Thread:
-        """Begins a thread that the worker cannot do without: if it fails, so does `run`."""
-
-        def run() -> None:
-            try:
-                work()
-            except BaseException as error:  # noqa: BLE001  `run` raises it.
-                self._fault = self._fault or error
-                self._wake()
-
-        thread = threading.Thread(target=run, name=name, daemon=True)
-        thread.start()
-        return thread
-
-    def _poll(self, nodes: Transport, threads: HandlerThreads, desk: ThreadDesk) -> None:
-        pause = 0.05
-        name = self._name_of_process()
-        name = name[:MAX_NAME_BYTES - len(desk.suffix)] + desk.suffix
-        while True:
-            desk.is_woken = False
-            if self._fault or self._is_over.is_set():
-                return
-            if self._do_all_hang:
-                log.critical("each of the %d slots has a handler that goes on after its attempt: this process ends, to be started again", self.slots)
-                raise SystemExit(EXIT_ALL_STUCK)
-            with self._lock:
-                known = {lease: running for lease, running in self._running.items() if running.desk is desk}
-            holding = [lease for lease, running in known.items() if not running.is_lost]
-            slots = desk.slots - (len(known) - len(holding))
-            left = math.inf if self._stop_at is None else self._stop_at - time.monotonic()
-            is_stopping = left < math.inf
-            if left <= 0:
-                return self._give_up(desk)
-            # The last word: the cluster forgets the worker, and what was on its way to it is ready again.
-            is_last = is_stopping and not holding
-            # A node notices by itself that a slot becomes free, if the outcome is told to the same one.
-            wait = 0 if is_last or not desk.has_asked else min(1, left) if is_stopping else 5 if len(holding) >= slots else 20
-            request = to_json({
-                "worker": name, "task_types": self._types_of(desk), "queues": self.queues, "wait": wait,
-                "max": 0 if is_stopping else slots, "lease_seconds": self.lease_seconds, "holding": holding,
-            })
-            limit = min(1 if is_last else wait + 10, left + 0.1)
-            try:
-                desk.waiting = nodes.connection(limit)
-                if desk.is_woken:
-                    continue
-                answer = nodes.request_once(
-                    "POST", "/api/leases", request, timeout=limit, required={"leases": list, "stop": list}, headers=self._about(desk))
-                desk.has_asked = True
-                if all(desk.has_asked for desk in self._desks):
-                    self._has_asked.set()
-                pause = 0.05
-            except Unavailable as error:
-                if is_last:
-                    return
-                if self._stop_at is None:
-                    log.warning("no tasks from this node: %s", error)
-                time.sleep(min(pause * random.uniform(0.5, 1), max(0, left)))
-                pause = min(2, pause * 2)
-                continue
-            finally:
-                desk.waiting = None
-            if is_last:
-                return
-            for stopped in answer["stop"]:
-                with self._lock:
-                    running = self._running.get(stopped["lease"])
-                if running:
-                    self._end_attempt(running, stopped["reason"])
-                    if stopped["reason"] != "cancelled":
-                        running.is_lost = True
-                        running.over_at = min(running.over_at, time.monotonic())
-            for leased in answer["leases"]:
-                self._begin(leased["lease"], leased["task"], threads, desk)
-
-    def _types_of(self, desk: ThreadDesk) -> list[str]:
-        definitions = {task_type: self.definition(task_type) for task_type in sorted(self.handlers)}
-        return [task_type for task_type, of in definitions.items() if of is desk.chunk or not of.chunk and not desk.chunk]
-
-    def _about(self, desk: ThreadDesk) -> dict[str, str]:
-        """What the cluster tells of this worker."""
-        about = f"host={quote_header(socket.gethostname())}, pid={os.getpid()}, slots={desk.slots}, stuck={self._stuck}"
-        return {"Apus-Worker": about + (f", app={quote_header(self.app)}" if self.app else "") + f", library={quote_header(f'python {__version__}')}"}
-
-    def _begin(self, lease: str, task: dict[str, typing.Any], threads: HandlerThreads, desk: ThreadDesk) -> None:
-        context = self._context(task, LeaseHandle(lease, self._herald) if self._herald else None)
-        running = Running(context, desk, over_at=context.deadline)
-        with self._lock:
-            self._running[lease] = running
-        desk.begin(self, threads, lease, task, running)
-
-    def _context(self, task: dict[str, typing.Any], lease: LeaseHandle | None = None) -> Context:
-        return Context._of(task, _lease=lease, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
-
-    def _run(self, leases: dict[str, Running], task: dict[str, typing.Any], running: Running) -> None:
-        """Calls a function for one task, or for a chunk, which is `running` as a whole."""
-        process, running.thread = os.getpid(), threading.get_ident()
-        definition = self.definition(running.context.task_type)
-        running.has_context = definition.has_payload and len(definition.signature.parameters) > 1
-        error: BaseException | None = None
-        try:
-            result = run_attempt(definition, task, running.context)
-            result = self._loops.run(result, running) if inspect.isawaitable(result) else result
-            ends = dict(zip(leases, result if definition.chunk else [result]))
-            outcomes = [
-                Outcome.raised(lease, end, definition.final, self.app) if definition.chunk and isinstance(end, BaseException)
-                else Outcome.returned(lease, end) for lease, end in ends.items()]
-        except BaseException as raised:  # noqa: BLE001  Whatever a handler does, its task has an end.
-            error = raised
-            outcomes = [Outcome.raised(lease, error, definition.final, self.app) for lease in leases]
-        if os.getpid() != process:
-            # The handler has made a copy of this process, which ends here. How the attempt has ended is told by the first one.
-            exit_now(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)
-        for one, outcome in zip(leases.values(), outcomes):
-            one.has_ended = True
-            if one.context.stopped != "shutdown":
-                self._outcomes.put(outcome)
-
-    def _watch(self) -> None:
-        """Tells of handlers that go on after their attempts, and of those that hold up others."""
-        longest = STUCK_HANDLER_SECONDS / TICK_SECONDS
-        while not self._is_over.wait(TICK_SECONDS):
-            now = time.monotonic()
-            with self._lock:
-                # Those of a chunk are one.
-                at_work = list(dict.fromkeys(running.chunk or running for running in self._running.values() if not running.has_ended))
-            if at_work:
-                self._loops.look()
-            for running in at_work:
-                running.overdue += now > running.over_at
-            hanging = [running for running in at_work if running.overdue >= longest and not self._cancel(running)]
-            for running in hanging:
-                if running.overdue == longest:
-                    thread = running.loop.ident if running.loop else running.thread
-                    log.error("%s goes on %d s after its attempt is over, and keeps its slot\n%s",
-                              running.name, STUCK_HANDLER_SECONDS, format_thread_stack(thread))
-            with self._lock:
-                stuck = [running.desk for running in self._running.values() if (running.chunk or running) in hanging]
-            self._stuck = len(stuck)
-            if stuck and self._stop_at is None and all(stuck.count(desk) >= desk.slots for desk in self._desks):
-                self._do_all_hang = True
-                return self._wake()
-
-    @staticmethod
-    def _cancel(running: Running) -> bool:
-        """False: nothing can end it, since it has a thread, or holds one up."""
-        if not running.cancel or not running.loop or running.loop.is_blocked or not running.cancel():
-            return False
-        log.warning("%s goes on %d s after its attempt is over: it is cancelled", running.name, STUCK_HANDLER_SECONDS)
-        # It has as long again to end.
-        running.overdue = 0
-        return True
-
-    def _end_attempt(self, running: Running, reason: str) -> None:
-        """Nobody needs the result any more. Of a chunk others may still be wanted."""
-        running.context._end(reason)
-        if whole := running.chunk:
-            with self._lock:
-                is_over = all(other.context.stopped for other in self._running.values() if other.chunk is whole)
-            if not is_over:
-                return
-            whole.context._end(reason)
-            running = whole
-        if running.interrupt:
-            with contextlib.suppress(RuntimeError):
-                running.interrupt()
-
-    def _give_up(self, desk: ThreadDesk) -> None:
-        """Handlers that do not end in time: their tasks go to others now, and not only when the lease is over."""
-        with self._lock:
-            left = {lease: running for lease, running in self._running.items()
-                    if running.desk is desk and not running.is_lost and not running.has_ended}
-        if not left:
-            return
-        for lease, running in left.items():
-            self._end_attempt(running, "shutdown")
-            self._outcomes.put(Outcome.released(lease))
-        log.warning("%d handlers did not end in %g s: their tasks run elsewhere", len(left), self.stop_seconds)
-
-    def _report(self, nodes: Transport) -> None:
-        """Tells how attempts ended, as many at once as there are, until somebody has each of them: until then their leases are kept."""
-        untold: list[Outcome] = []
-        pause, is_last = 0.05, False
-        while untold or not is_last:
-            while not is_last and len(untold) < MAX_BATCH_OUTCOMES and (not untold or not self._outcomes.empty()):
-                outcome = self._outcomes.get()
-                if outcome is None:
-                    is_last = True
-                else:
-                    untold.append(outcome)
-            if not untold:
-                return
-            rest = self._tell(nodes, untold)
-            if len(rest) < len(untold):
-                pause = 0.05
-            elif self._stop_at is not None and time.monotonic() > self._stop_at + self.lease_seconds:
-                return
-            else:
-                time.sleep(pause * random.uniform(0.5, 1))
-                pause = min(2, pause * 2)
-            untold = rest
-
-    def _tell(self, nodes: Transport, outcomes: list[Outcome]) -> list[Outcome]:
-        """Sends as many as one request may bring, and returns those that are still to be told."""
-        count, size = 1, len(outcomes[0].end)
-        while count < len(outcomes) and size + len(outcomes[count].end) <= MAX_BATCH_BYTES:
-            size += len(outcomes[count].end)
-            count += 1
-        batch, rest = outcomes[:count], outcomes[count:]
-        body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
-        try:
-            verdicts = nodes.request_once("POST", "/api/leases/outcomes", body, timeout=30, required={"outcomes": list})["outcomes"]
-        except Unavailable as error:
-            log.warning("an outcome could not be told: %s", error)
-            return outcomes
-        except Refused as error:
-            log.error("outcomes were refused: %s", error)
-            if len(batch) > 1:
-                # One of them is wrong, and the others are not.
-                return [left for outcome in batch for left in self._tell(nodes, [outcome])] + rest
-            if not batch[0].is_refusal:
-                return self._tell(nodes, [batch[0].refused(error)]) + rest
-            verdicts = [{"error": None}]
-        for outcome, verdict in zip(batch, verdicts):
-            if verdict["error"]:
-                rest.append(outcome)
-            else:
-                with self._lock:
-                    self._running.pop(outcome.lease, None)
-        return rest
-
-    # Tests
+        if self._sessions:
+            self._sessions.stop(self._stop_at)
 
     def call(self, task_type: str, payload: typing.Any = None, **context: typing.Any) -> typing.Any:
-        """Runs a handler as the worker would, without a cluster: payload and result pass through JSON, and what it raises comes out."""
+        """Calls a task function without a cluster, for tests. The payload and the result pass through JSON, and exceptions propagate."""
         task = {"id": f"{uuid.uuid4()}", "task_type": task_type, "queue": "default", "attempt": 1, "token": "1.1.1", "timeout": 300,
                 "metadata": {}, "parents": [], "payload": json.loads(to_json(payload, "payload"))} | context
         if "results" in context:
@@ -4043,43 +4808,132 @@ class Worker(Registry, ProcessLocal):
                 for result in context["results"]]
         registry = self if task_type in self.handlers else default_registry
         if task_type not in registry.handlers:
-            raise KeyError(f"no function runs tasks of type {task_type!r}, but of these: {sorted(self.handlers.keys() | default_registry.handlers.keys())}")  # noqa: E501
+            known = sorted(self.handlers.keys() | default_registry.handlers.keys())
+            raise KeyError(f"no function is registered for the task type {task_type!r}; the registered types are {known}")
         definition = registry.definition(task_type)
-        result = run_attempt(definition, task, self._context(task))
-        result = asyncio.run(awaited(result)) if inspect.isawaitable(result) else result
+        attempt = Context._of(task, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
+        result = run_attempt(definition, task, attempt, _run_on_new_loop)
+        result = _run_on_new_loop(result) if inspect.isawaitable(result) else result
         if definition.chunk:
-            return [end if isinstance(end, BaseException) else current_codec().read(json.loads(to_json(end, "result"))) for end in result]
+            return [each if isinstance(each, BaseException) else current_codec().read(json.loads(to_json(each, "result"))) for each in result]
         return current_codec().read(json.loads(to_json(result, "result")))
 
+    def _run(self, signals: bool, logging_setup: contextlib.AbstractContextManager[None]) -> None:
+        if not self.handlers:
+            others = ", ".join(sorted(default_registry.handlers))
+            raise ValueError(
+                f"this worker has no functions. Use apus.work(...) to run those decorated with @apus.task: {others}" if others
+                else "no function is registered: decorate one with @apus.task, and import its module here")
+        if not 1 <= self.slots <= 1000:
+            raise ValueError(f"slots must be between 1 and 1000, got {self.slots!r}")
+        fork_guard.check()
+        add_task_id_to_records()
+        with contextlib.ExitStack() as stack:
+            with logging_setup:
+                stack.enter_context(self._lifespan.enter())
+                stack.callback(self._restore_signal_handlers)
+                runner = Runner(self._lifespan, replaces_blocked_loop=True)
+                # The `async` lifespan hooks have the rest of `stop_seconds` to end.
+                stack.callback(lambda: runner.close(max(EXIT_SECONDS / 4, (self._stop_at or 0) - time.monotonic())))
+                if any(self.definition(name).is_async for name in self.handlers):
+                    # If these hooks fail, the worker must not take tasks.
+                    runner.loops.current()
+            enable_library_logger()
+            if signals and threading.current_thread() is threading.main_thread():
+                self._previous_handlers = {number: signal.signal(number, self._handle_signal) for number in STOP_SIGNALS}
+            self._serve(runner)
 
-def warn_of_undeclared_schedules(nodes: collections.abc.Sequence[str], wanted: set[str], token: str | None = None) -> None:
-    """Says which types of tasks wait for a schedule that the cluster has not been told of. In a thread, since a node may take long."""
+    def _serve(self, runner: Runner) -> None:
+        self._client = Client(*self._urls, token=self._token)
+        nodes, progress = NodeList(self._urls, self._token), ProgressSender(Transport(self._urls, self._token))
+        environment = JobEnvironment(self, self._client, progress, lambda: self._stop_at is not None, self.app)
+        configs = self._session_configs()
+        log.info("worker %s serves %s", self._process_name(), ", ".join(sorted(self.handlers)))
+        if skipped := describe_skipped_hooks(self):
+            log.info("%s", skipped)
+        warn_of_undeclared_schedules(self._urls, scheduled_types(self), self._token)
+        sessions = self._sessions = SessionThread(lambda: [ThreadSession(each, nodes, runner, environment) for each in configs], self._registered)
+        if self._stop_at is not None:
+            self.stop()
+        sessions.start()
+        try:
+            self._wait_for(sessions)
+        finally:
+            # An exception in this thread, such as KeyboardInterrupt, also stops the sessions.
+            sessions.stop(time.monotonic())
+            progress.close()
+            is_all_stuck = isinstance(sessions.error, SystemExit)
+            if self._was_signalled or is_all_stuck and self._previous_handlers:
+                deadline = max(time.monotonic(), self._stop_at or 0) + EXIT_SECONDS
+                exit_by(deadline, EXIT_ALL_STUCK if is_all_stuck else 0, has_stuck_threads=sessions.has_unfinished_jobs)
+        if sessions.error:
+            raise sessions.error
 
-    def look() -> None:
-        with contextlib.suppress(Refused, Unavailable, LookupError, TypeError):
-            schedules = Client(*nodes, timeout=5, token=token).call("GET", "/api/schedules")["schedules"]
-            if missing := sorted(wanted - {schedule["task"]["task_type"] for schedule in schedules}):
-                log.warning("the cluster does not know the schedule of %s: `python -m apus declare` tells it", ", ".join(missing))
+    def _wait_for(self, sessions: SessionThread) -> None:
+        has_logged = False
+        # Short waits, because a signal that another thread receives does not wake this one.
+        while sessions.is_alive() and time.monotonic() < sessions.stop_at + EXIT_SECONDS / 2:
+            sessions.join(TICK_SECONDS)
+            # A signal handler must not log.
+            if self._was_signalled and not has_logged:
+                has_logged = True
+                log.info(DRAINING_MESSAGE, self.stop_seconds)
 
-    if wanted:
-        threading.Thread(target=look, name="apus-schedules", daemon=True).start()
+    def _process_name(self) -> str:
+        """Two processes with one name would take each other's leases."""
+        return self.name if self.name == self._generated_name else f"{self.name[:MAX_NAME_BYTES - len(self._suffix) - 1]}-{self._suffix}"
+
+    def _session_configs(self) -> list[SessionConfig]:
+        """One session for the functions that take single tasks, and one for each chunk function."""
+        groups: dict[str | None, list[str]] = {}
+        for task_type in sorted(self.handlers):
+            definition = self.definition(task_type)
+            groups.setdefault(definition.name if definition.chunk else None, []).append(task_type)
+        configs = []
+        for number, task_types in enumerate(groups.values()):
+            definition = self.definition(task_types[0])
+            suffix = f".{number}" if definition.chunk else ""
+            configs.append(SessionConfig(
+                self._process_name()[:MAX_NAME_BYTES - len(suffix)] + suffix, task_types, self.queues, definition.chunk or self.slots,
+                self.lease_seconds, self.app, definition.within if definition.chunk else None))
+        return configs
+
+    def _handle_signal(self, number: int, _: types.FrameType | None) -> None:
+        if self._was_signalled:
+            if self._sessions and self._sessions.is_alive():
+                self._sessions.stop(time.monotonic())
+                self._sessions.join(FINAL_REQUEST_SECONDS)
+            exit_now(128 + number)
+        self._was_signalled = True
+        self.stop()
+
+    def _restore_signal_handlers(self) -> None:
+        while self._previous_handlers:
+            number, handler = self._previous_handlers.popitem()
+            with contextlib.suppress(ValueError):
+                signal.signal(number, handler or signal.SIG_DFL)
+
+
+def _run_on_new_loop(pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
+    async def wait() -> typing.Any:
+        return await pending
+
+    return asyncio.run(wait())
 
 
 def default_worker(*nodes: str, **options: typing.Any) -> Worker:
-    """For the functions that `task` has registered, and those that it still will."""
+    """A `Worker` for the functions and hooks of `apus.task`, `apus.around` and `apus.lifespan`, including those registered later."""
     worker = Worker(*nodes, **options)
     vars(worker).update({name: value for name, value in vars(default_registry).items() if name != "nodes"})
     return worker
 
 
 def work(*nodes: str, **options: typing.Any) -> None:
-    """Runs the functions that `task` has registered until SIGTERM or SIGINT comes. See `Worker` for the options.
+    """Runs the functions registered with `apus.task` until SIGTERM or SIGINT. See `Worker` for the options.
 
-    What it does is in the log, which goes to stderr if the program has not set up `logging`.
+    It logs to stderr unless the program has configured `logging`.
     """
-    if not log.hasHandlers():
-        log_to_stderr("INFO")
-    default_worker(*nodes, **options).run()
+    default_worker(*nodes, **options)._run(True, contextlib.nullcontext() if log.hasHandlers() else default_logging())
 
 
 # apus/workflows.py

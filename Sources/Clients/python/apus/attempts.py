@@ -3,36 +3,70 @@
 from __future__ import annotations
 
 import collections.abc
+import contextlib
+import contextvars
+import decimal
 import inspect
 import typing
 
 from apus.codec import current_codec
 from apus.context import Context, attempt_scope
 from apus.definition import Definition, ResultWriter
+from apus.sentry import sentry_isolation_scope
+
+#: Runs an awaitable on an event loop in another thread, and returns its result.
+Waiter = collections.abc.Callable[[collections.abc.Awaitable[typing.Any]], typing.Any]
+
+#: The context variables at the moment the function raised. Its failure is logged with them, so that tags and spans of hooks still apply.
+failure_variables: contextvars.ContextVar[contextvars.Context | None] = contextvars.ContextVar("apus.failure", default=None)
 
 
-def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Context) -> typing.Any:
+def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Context, wait: Waiter | None = None) -> typing.Any:
     """Returns the result as JSON, or an awaitable of it. `task` is as in the response of `POST /api/leases`.
 
     For a chunk, the payload and the result are lists, and an exception in the result is the failure of one task.
+    If a plain function returns an awaitable, as an `async` one behind a decorator does, `wait` runs it while the hooks are still open.
     """
     current_codec().decode_context(context)
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
-    with attempt_scope(context), definition.around.enter():
+    with attempt_scope(context), definition.around.enter(), _capturing_variables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
-        return await_result(result, context, write_result) if inspect.isawaitable(result) else write_result(result)
+        if not inspect.isawaitable(result):
+            return write_result(result)
+        pending = await_result(definition, result, write_result)
+        return wait(pending) if wait else _in_attempt_scope(pending, context)
 
 
 async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
     with attempt_scope(context):
         async with definition.around.enter_async():
-            arguments, named, write_result = definition.prepare(payload, context)
-            return write_result(await definition.function(*arguments, **named))
+            with _capturing_variables():
+                arguments, named, write_result = definition.prepare(payload, context)
+                return write_result(await definition.function(*arguments, **named))
 
 
-async def await_result(result: collections.abc.Awaitable[typing.Any], context: Context, write_result: ResultWriter) -> typing.Any:
-    """For a plain function that returns an awaitable, such as an `async` one behind a decorator."""
-    with attempt_scope(context):
+async def await_result(definition: Definition, result: collections.abc.Awaitable[typing.Any], write_result: ResultWriter) -> typing.Any:
+    async with definition.around.enter_async(only=True):
         return write_result(await result)
+
+
+async def _in_attempt_scope(pending: collections.abc.Awaitable[typing.Any], context: Context) -> typing.Any:
+    with attempt_scope(context):
+        return await pending
+
+
+@contextlib.contextmanager
+def _capturing_variables() -> collections.abc.Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        failure_variables.set(contextvars.copy_context())
+        raise
+
+
+def isolate_shared_variables() -> contextlib.AbstractContextManager[typing.Any]:
+    """For use in a new copy of the context variables. Some of them hold mutable objects, which copies would still share."""
+    decimal.setcontext(decimal.getcontext().copy())
+    return sentry_isolation_scope()

@@ -9,9 +9,9 @@ from apus.limits import KEY_CONFLICT
 
 
 class Failure(Exception):
-    """Raised by a handler: says whether trying again may help, and when. Any other exception is tried again.
+    """Raised by a task function to say whether and when its task is retried. Any other exception is retried by the task's policy.
 
-    `retry_after`: seconds, or a `timedelta`; a day at most.
+    `retry_after` is in seconds or a `timedelta`, and is capped at one day.
     """
 
     type: str = "failure"
@@ -28,51 +28,71 @@ class Failure(Exception):
 
 
 class Undecodable(Failure):
-    """A value is encoded, and this process cannot decode it. An attempt is tried again: another worker may have the codec."""
+    """This process cannot decode an encoded value. The task is retried, because another worker may have the codec."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, type="undecodable")
 
 
-class Stopped(Exception):
-    """Nobody waits for the attempt any more: raised by `Context.check`."""
+class Stopped(BaseException):
+    """The attempt's result is no longer needed: its task was cancelled, timed out or lost its lease, or the worker is shutting down.
+
+    `Stopped(...)`, which `Context.check` raises, is also an `Exception`, as programs written for version 1.1 expect. `Interrupted` is not.
+    """
+
+    def __new__(cls, *arguments: object) -> Stopped:
+        return super().__new__(_StoppedException if cls is Stopped else cls, *arguments)
+
+    def __reduce__(self) -> tuple[typing.Any, ...]:
+        return Stopped, self.args
+
+
+class _StoppedException(Stopped, Exception):
+    pass
+
+
+_StoppedException.__module__, _StoppedException.__name__, _StoppedException.__qualname__ = "apus", "Stopped", "Stopped"
+
+
+class Interrupted(Stopped):
+    """Raised once, by a signal, at whatever line the function is running. `except Exception` must not swallow it."""
 
 
 class Refused(Exception):
-    """The cluster does not take a request, and will not: `problem` says what is wrong with it."""
+    """The cluster rejected the request, and repeating it will not help. `problem` is the error document."""
 
     def __init__(self, status: int, problem: dict[str, typing.Any]) -> None:
         from apus.codec import PlainCodec, current_codec
 
         detail = f"{problem.get('detail', status)}"
-        told = (f"{error.get('pointer')}: {error.get('detail')}" for error in problem.get("errors") or [] if isinstance(error, dict))
-        errors = "; ".join(text for text in told if text not in detail)
+        details = (f"{error.get('pointer')}: {error.get('detail')}" for error in problem.get("errors") or [] if isinstance(error, dict))
+        errors = "; ".join(text for text in details if text not in detail)
         if f"{problem.get('type')}".endswith("#unknown-task-type") and "Apus-Declared" not in detail:
-            detail += ". These nodes take a new type once a worker has asked for it: start one first"
+            detail += ". These nodes accept a new type only after a worker has requested it: start a worker first"
         if f"{problem.get('type')}".endswith(KEY_CONFLICT) and type(current_codec()) is not PlainCodec:
-            detail += ". A repeat is the same request only if the codec makes the same bytes each time"
+            detail += ". A repeated request matches only if the codec produces the same bytes each time"
         super().__init__(detail + (f" ({errors})" if errors else ""))
         self.status = status
         self.problem = problem
 
     def __reduce__(self) -> tuple[typing.Any, ...]:
-        # So that it comes out of a process of `multiprocessing`.
+        # The default would not unpickle, and `multiprocessing` would then hang.
         return Refused, (self.status, self.problem)
 
 
 class NotJSON(Refused, TypeError, ValueError):
-    """A value that JSON does not have. It is refused before it is sent, and is whatever `json.dumps` raises for such values."""
+    """A value cannot be represented in JSON, so nothing was sent. It is also each exception that `json.dumps` raises."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(400, {"status": 400, "title": "Not JSON", "detail": reason})
 
 
 class Unavailable(Exception):
-    """No node could answer in time."""
+    """No node responded before the timeout."""
 
 
 class TaskFailed(Exception):
-    """The task whose result was asked for has none."""
+    """The task ended without a result. `task` is its document."""
 
     def __init__(self, task: dict[str, typing.Any]) -> None:
         error = task.get("error") or {}
@@ -84,4 +104,4 @@ class TaskFailed(Exception):
 
 
 class RenamedFailure(Failure):
-    """Tells the exception that it was raised from, under another type."""
+    """Reports the exception that caused it under another error type."""

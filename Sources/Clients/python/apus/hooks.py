@@ -12,7 +12,7 @@ from apus.aliases import H, Handler
 
 
 class Hooks:
-    """Functions with one `yield`, each around something. The first one is the outermost."""
+    """Context managers, usually generators with one `yield`. The first one registered is the outermost."""
 
     def __init__(self) -> None:
         self.all: list[tuple[bool, collections.abc.Callable[[], typing.Any]]] = []
@@ -27,7 +27,7 @@ class Hooks:
 
     @contextlib.contextmanager
     def enter(self) -> collections.abc.Iterator[None]:
-        """Those that are not `async`."""
+        """Enters the hooks that are not `async`."""
         with contextlib.ExitStack() as stack:
             for is_async, hook in self.all:
                 if not is_async:
@@ -36,7 +36,7 @@ class Hooks:
 
     @contextlib.asynccontextmanager
     async def enter_async(self, *, only: bool = False) -> collections.abc.AsyncIterator[None]:
-        """All of them. `only`: those that are `async`."""
+        """Enters all hooks, or with `only` just the `async` ones."""
         async with contextlib.AsyncExitStack() as stack:
             for is_async, hook in self.all:
                 if is_async:
@@ -47,7 +47,7 @@ class Hooks:
 
 
 def is_main_module_copy(known: Handler, function: Handler) -> bool:
-    """Whether `function` is one of the program that was started, whose module somebody imports by its name: the first one stays."""
+    """Whether `known` is in `__main__`, and `function` is its copy from importing the same file by name."""
     one, other = (getattr(each, "__code__", None) for each in (known, function))
     return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
                 and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))

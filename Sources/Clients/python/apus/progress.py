@@ -15,66 +15,73 @@ from apus.logs import log
 from apus.transport.blocking import Transport
 
 
-class ProgressSender(ProcessLocal):
-    """Says how far attempts are, in a thread of its own that begins with the first word: the latest of each, at most once a second."""
+class ProgressSink(typing.Protocol):
+    transport: Transport
 
-    def __init__(self, nodes: Transport) -> None:
-        self.nodes = nodes
-        self.is_over = False
+    def update(self, lease: str, fields: dict[str, typing.Any]) -> None:
+        """Merges fields of `POST /api/leases/LEASE/progress` into the next update, without blocking."""
+
+
+class ProgressSender(ProcessLocal):
+    """Sends the latest update of each attempt at most once a second, from a thread that starts with the first update."""
+
+    def __init__(self, transport: Transport) -> None:
+        self.transport = transport
+        self.is_closed = False
         super().__init__()
 
     def _reset(self) -> None:
-        self.news: dict[str, dict[str, typing.Any]] = {}
-        self.change = threading.Condition()
-        self.has_begun = False
+        self.pending: dict[str, dict[str, typing.Any]] = {}
+        self.changed = threading.Condition()
+        self.has_thread = False
 
-    def end(self) -> None:
-        with self.change:
-            self.is_over = True
-            self.change.notify()
+    def close(self) -> None:
+        with self.changed:
+            self.is_closed = True
+            self.changed.notify()
 
-    def tell(self, lease: str, news: dict[str, typing.Any]) -> None:
+    def update(self, lease: str, fields: dict[str, typing.Any]) -> None:
         fork_guard.check()
-        with self.change:
-            self.news.setdefault(lease, {}).update(news)
-            self.change.notify()
-            if not self.has_begun:
-                self.has_begun = True
-                threading.Thread(target=self.run, name="apus-herald", daemon=True).start()
+        with self.changed:
+            self.pending.setdefault(lease, {}).update(fields)
+            self.changed.notify()
+            if not self.has_thread:
+                self.has_thread = True
+                threading.Thread(target=self._run, name="apus-progress", daemon=True).start()
 
-    def run(self) -> None:
-        while not self.is_over:
-            with self.change:
-                self.change.wait_for(lambda: self.news or self.is_over)
-                news, self.news = self.news, {}
-            for lease, latest in news.items():
+    def _run(self) -> None:
+        while not self.is_closed:
+            with self.changed:
+                self.changed.wait_for(lambda: self.pending or self.is_closed)
+                updates, self.pending = self.pending, {}
+            for lease, fields in updates.items():
                 try:
-                    self.nodes.request_once("POST", f"/api/leases/{lease}/progress", to_json(latest), timeout=5)
+                    self.transport.request_once("POST", f"/api/leases/{lease}/progress", to_json(fields), timeout=5)
                 except (Refused, Unavailable) as error:
-                    log.debug("nobody hears how far an attempt is: %s", error)
+                    log.debug("could not report progress: %s", error)
             time.sleep(1)
 
 
 @dataclasses.dataclass(frozen=True)
 class LeaseHandle:
-    """Tells the cluster about an attempt that runs."""
+    """What a `Context` uses to update its attempt in the cluster."""
 
     id: str
-    herald: ProgressSender
+    sink: ProgressSink
 
     def progress(self, fraction: float, note: str | None) -> None:
         fraction = float(fraction)
-        self.herald.tell(self.id, {
+        self.sink.update(self.id, {
             "progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)})
 
     def keep(self, checkpoint: typing.Any) -> None:
-        """Like `save`, but waits for nobody: the latest one is told within a second."""
-        self.herald.tell(self.id, {"checkpoint": checkpoint})
+        """Like `save`, but without blocking: the latest checkpoint is sent within a second."""
+        self.sink.update(self.id, {"checkpoint": checkpoint})
 
     def save(self, checkpoint: typing.Any) -> bool:
-        """False: the lease is lost."""
+        """Returns once the checkpoint is stored, or False if the lease is lost."""
         try:
-            self.herald.nodes.request("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
+            self.sink.transport.request("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
         except Refused as error:
             if error.status != 410:
                 raise

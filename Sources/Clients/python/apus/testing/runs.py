@@ -15,7 +15,6 @@ import apus
 from apus.attempts import run_attempt
 from apus.worker.handler_loops import HandlerLoops
 from apus.worker.outcomes import Outcome
-from apus.worker.threaded import Running, ThreadDesk
 
 from .fields import rfc3339
 from .ledger import Ledger
@@ -123,7 +122,7 @@ class Runner:
         try:
             result = run_attempt(definition, leased, context)
             if inspect.isawaitable(result):
-                result = loops.run(result, Running(context, ThreadDesk("", 1), over_at=context.deadline))
+                result = loops.wait(result)
             return typing.cast(list[typing.Any], result) if definition.chunk else [_Returned(result)]
         except NotInMemory:
             raise
@@ -136,7 +135,7 @@ class Runner:
             told = Outcome.raised(task.id, end, definition.final)
         else:
             told = Outcome.returned("", end.value if isinstance(end, _Returned) else end)
-        text = told.end.decode()
+        text = told.member.decode()
         outcome = json.loads(f"{{{text}}}")
         if context.stopped == "timeout":
             message = f"the attempt took longer than its {task.spec.timeout / 1000} s"
@@ -149,7 +148,7 @@ class Runner:
 
     def close(self) -> None:
         for loops in self._loops.values():
-            loops.end(patience=5)
+            loops.close(5)
         self._lifespans.close()
 
 

@@ -1,143 +1,163 @@
-"""What the keeper of a worker and its processes say to each other, over sockets."""
+"""The messages between the supervisor and its child processes, and the sockets that carry them."""
 
 from __future__ import annotations
 
 import asyncio
 import collections.abc
-import os
+import contextlib
 import socket
 import struct
 import threading
 import typing
 
+from apus.worker.outcomes import Outcome
+
 _HEADER = struct.Struct("!Ic")
-_PIECE = 1 << 18
+_RESULT_HEADER = struct.Struct("!H?fI")
+_READ_BYTES = 1 << 18
 
-# Kinds of frames. From the keeper:
+# From the supervisor:
 
-#: JSON: a list of leases with their tasks, as the node has written them. `Claims` says how many of them the process may begin.
+#: JSON: a list of leases with their tasks, as the node wrote them. Each is a job of its own.
 TASKS = b"t"
-#: The same, for a function that gets them all at once.
+#: The same, as one job for a chunk function.
 CHUNK = b"c"
-#: JSON: a lease, and why nobody needs the result any more. For the process with the loop.
+#: JSON: a lease and the reason to stop its job. Only for the async process.
 STOP = b"s"
-#: The worker has been asked to end.
-NOTICE = b"n"
+#: JSON: a `FailedAttempt` of another process, to be logged with the application's configuration.
+FAILURE = b"f"
 
-# And to it:
+# From a child:
 
-#: The modules are imported. JSON: what they have.
+#: JSON: the `Application` that the process has imported.
 IMPORTED = b"i"
-#: They cannot be. Text: why.
-BROKEN = b"x"
-#: The process with this number takes tasks now.
+#: Text: why the import failed.
+IMPORT_FAILED = b"x"
+#: Text: the process id. The process now takes tasks.
 READY = b"r"
-#: How attempts have ended: `Ending`. A child has nothing more to do.
+#: `TimedOutcome`s. The process can take more tasks.
 OUTCOMES = b"o"
-#: The same, and it goes on.
-SOME = b"s"
-#: The same, and the process ends.
-LAST = b"l"
+#: The same, while the process is still working through its batch.
+PARTIAL_OUTCOMES = b"p"
+#: The same, and the process must be replaced.
+LAST_OUTCOMES = b"l"
 
 
-def frame(kind: bytes, body: bytes = b"") -> bytes:
+def _frame(kind: bytes, body: bytes) -> bytes:
     return _HEADER.pack(len(body), kind) + body
 
 
-class Channel:
-    """For a process that waits for its frames."""
+class TimedOutcome(typing.NamedTuple):
+    outcome: Outcome
+    #: How long the function ran.
+    seconds: float
+
+    def encode(self) -> bytes:
+        lease, member = self.outcome.lease.encode(), self.outcome.member
+        return _RESULT_HEADER.pack(len(lease), self.outcome.is_retryable, self.seconds, len(member)) + lease + member
+
+    @staticmethod
+    def decode_all(data: bytes) -> collections.abc.Iterator[TimedOutcome]:
+        position = 0
+        while position < len(data):
+            lease_size, is_retryable, seconds, size = _RESULT_HEADER.unpack_from(data, position)
+            start = position + _RESULT_HEADER.size + lease_size
+            position = start + size
+            yield TimedOutcome(Outcome(data[start - lease_size:start].decode(), data[start:position], is_retryable), seconds)
+
+
+class ChildChannel:
+    """The child's end, which blocks. The supervisor closes its end to make the child exit."""
 
     def __init__(self, opened: socket.socket) -> None:
         self.socket = opened
-        self.buffer = b""
+        self.buffer = bytearray()
         self.lock = threading.Lock()
 
     def receive(self) -> tuple[bytes, bytes] | None:
-        """None: the other side has ended."""
-        while len(self.buffer) < _HEADER.size:
-            if not (piece := self.socket.recv(_PIECE)):
+        """Returns None once the supervisor has closed its end."""
+        while not (frame := _take_frame(self.buffer)):
+            try:
+                data = self.socket.recv(_READ_BYTES)
+            except ConnectionError:
                 return None
-            self.buffer += piece
-        length, kind = _HEADER.unpack_from(self.buffer)
-        end = _HEADER.size + length
-        if len(self.buffer) < end:
-            pieces, missing = [self.buffer], end - len(self.buffer)
-            while missing > 0:
-                if not (piece := self.socket.recv(_PIECE)):
-                    return None
-                pieces.append(piece)
-                missing -= len(piece)
-            self.buffer = b"".join(pieces)
-        body, self.buffer = self.buffer[_HEADER.size:end], self.buffer[end:]
-        return kind, body
+            if not data:
+                return None
+            self.buffer += data
+        return frame
 
     def send(self, kind: bytes, body: bytes = b"") -> None:
-        with self.lock:
-            self.socket.sendall(frame(kind, body))
+        # A closed channel is an orderly stop, which the next `receive` reports.
+        with self.lock, contextlib.suppress(ConnectionError):
+            self.socket.sendall(_frame(kind, body))
 
 
-class Line:
-    """The keeper's end. It never waits."""
+def _take_frame(buffer: bytearray) -> tuple[bytes, bytes] | None:
+    """Removes the first frame from the buffer, if it is complete."""
+    if len(buffer) < _HEADER.size:
+        return None
+    length, kind = _HEADER.unpack_from(buffer)
+    end = _HEADER.size + length
+    if len(buffer) < end:
+        return None
+    body = bytes(buffer[_HEADER.size:end])
+    del buffer[:end]
+    return kind, body
+
+
+class SupervisorChannel:
+    """The supervisor's end, which never blocks."""
 
     def __init__(
-        self, opened: socket.socket, hear: collections.abc.Callable[[bytes, bytes], None], end: collections.abc.Callable[[], None],
+        self, opened: socket.socket, on_frame: collections.abc.Callable[[bytes, bytes], None], on_close: collections.abc.Callable[[], None],
     ) -> None:
         self.socket = opened
-        self.hear = hear
-        #: Called when the process has closed its end.
-        self.end = end
+        self.on_frame = on_frame
+        self.on_close = on_close
         self.loop = asyncio.get_running_loop()
         self.received = bytearray()
-        self.unsent = b""
+        self.unsent = bytearray()
         self.is_open = True
         opened.setblocking(False)
         self.loop.add_reader(opened, self.read)
 
     def read(self) -> bool:
-        """False: there is nothing more at the moment."""
+        """Returns False if there was nothing to read."""
         if not self.is_open:
             return False
         try:
-            piece = self.socket.recv(_PIECE)
+            data = self.socket.recv(_READ_BYTES)
         except BlockingIOError:
             return False
         except OSError:
-            piece = b""
-        if not piece:
+            data = b""
+        if not data:
             self.close()
-            self.end()
+            self.on_close()
             return False
-        received = self.received
-        received += piece
-        while len(received) >= _HEADER.size:
-            length, kind = _HEADER.unpack_from(received)
-            end = _HEADER.size + length
-            if len(received) < end:
-                break
-            body = bytes(received[_HEADER.size:end])
-            del received[:end]
-            self.hear(kind, body)
+        self.received += data
+        while frame := _take_frame(self.received):
+            self.on_frame(*frame)
         return True
 
     def send(self, kind: bytes, body: bytes = b"") -> None:
-        is_first = not self.unsent
-        self.unsent += frame(kind, body)
-        if is_first:
-            self.write()
+        was_idle = not self.unsent
+        self.unsent += _frame(kind, body)
+        if was_idle:
+            self._write()
 
-    def write(self) -> None:
+    def _write(self) -> None:
         if not self.is_open:
             return
         try:
-            sent = self.socket.send(self.unsent)
+            del self.unsent[:self.socket.send(self.unsent)]
         except BlockingIOError:
-            sent = 0
+            pass
         except OSError:
-            # The process has ended; the keeper will hear of it.
-            return
-        self.unsent = self.unsent[sent:]
+            # The child has exited, and SIGCHLD reports that.
+            self.unsent.clear()
         if self.unsent:
-            self.loop.add_writer(self.socket, self.write)
+            self.loop.add_writer(self.socket, self._write)
         else:
             self.loop.remove_writer(self.socket)
 
@@ -147,65 +167,3 @@ class Line:
             self.loop.remove_reader(self.socket)
             self.loop.remove_writer(self.socket)
             self.socket.close()
-
-
-class Claims:
-    """Has several tasks for one process, that begins them one after the other, as long as nobody else does.
-
-    There is a token for each but the first one. Whoever takes it has the task: the process, from the front, or the keeper, from the back.
-    """
-
-    def __init__(self, taken: int, given: int | None = None) -> None:
-        self.taken = taken
-        #: Only the keeper can give some.
-        self.given = given
-        self.is_open = True
-
-    @staticmethod
-    def make() -> Claims:
-        claims = Claims(*os.pipe())
-        os.set_blocking(claims.taken, False)
-        return claims
-
-    def give(self, count: int) -> None:
-        if count and self.given is not None:
-            os.write(self.given, bytes(count))
-
-    def take(self, most: int = 1) -> int:
-        """How many it got."""
-        try:
-            return len(os.read(self.taken, most))
-        except BlockingIOError:
-            return 0
-
-    def close(self) -> None:
-        self.is_open = False
-        os.close(self.taken)
-        if self.given is not None:
-            os.close(self.given)
-
-
-class Ending(typing.NamedTuple):
-    """How an attempt has ended."""
-
-    lease: str
-    is_retryable: bool
-    #: For how long its function ran.
-    seconds: float
-    #: As the cluster is told.
-    end: bytes
-
-    def write(self) -> bytes:
-        return _ENDING.pack(len(self.lease), self.is_retryable, self.seconds, len(self.end)) + self.lease.encode() + self.end
-
-    @staticmethod
-    def read(text: bytes) -> collections.abc.Iterator[Ending]:
-        place = 0
-        while place < len(text):
-            width, is_retryable, seconds, size = _ENDING.unpack_from(text, place)
-            begin = place + _ENDING.size + width
-            place = begin + size
-            yield Ending(text[begin - width:begin].decode(), is_retryable, seconds, text[begin:place])
-
-
-_ENDING = struct.Struct("!H?fI")

@@ -1,169 +1,172 @@
-"""Event loops that run async handlers."""
+"""Event loops that run `async` task functions."""
 
 from __future__ import annotations
 
 import asyncio
-import collections
 import collections.abc
 import concurrent.futures
 import contextlib
-import functools
+import contextvars
 import queue
 import threading
 import time
 import typing
-import weakref
 
 from apus.hooks import Hooks
 from apus.logs import log
-from apus.worker.timing import BLOCKED_LOOP_SECONDS, EXIT_SECONDS, TICK_SECONDS
+from apus.worker.timing import EXIT_SECONDS, TICK_SECONDS
 from apus.worker.tracebacks import format_thread_stack
 
-if typing.TYPE_CHECKING:
-    from apus.worker.threaded import Running
+_BLOCKED_LOOP_SECONDS = 1
 
 
 class HandlerLoop(threading.Thread):
-    """An event loop for `async` handlers, with what `lifespan` says around them. Raises what that does."""
+    """An event loop in its own thread, inside the `async` lifespan hooks. The constructor raises if one of them does."""
 
-    def __init__(self, lifespan: Hooks) -> None:
+    def __init__(self, lifespan: Hooks, variables: contextvars.Context) -> None:
         super().__init__(name="apus-loop", daemon=True)
         self.lifespan = lifespan
+        #: What each call starts with: the worker's context variables, and those that the hooks set.
+        self.variables = variables
         self.is_blocked = False
-        #: How often it has not answered.
-        self.silence = 0
-        #: What nobody waits for any more. Its `finally` may still run.
-        self.interrupted: weakref.WeakSet[asyncio.Task[typing.Any]] = weakref.WeakSet()
-        self.made: queue.SimpleQueue[asyncio.AbstractEventLoop | BaseException] = queue.SimpleQueue()
+        self.silent_ticks = 0
+        #: Also keeps them alive, since the loop references its tasks only weakly.
+        self.tasks: set[asyncio.Task[None]] = set()
+        self.startup: queue.SimpleQueue[asyncio.AbstractEventLoop | BaseException] = queue.SimpleQueue()
         self.start()
-        made = self.made.get()
-        if isinstance(made, BaseException):
-            raise made
-        self.loop = made
+        started = self.startup.get()
+        if isinstance(started, BaseException):
+            raise started
+        self.loop = started
 
     def run(self) -> None:
         try:
-            # It ends what handlers have left, too.
-            asyncio.run(self.live())
+            self.variables.copy().run(asyncio.run, self._serve())
         except BaseException as error:  # noqa: BLE001  The constructor raises it.
-            self.made.put(error)
-            log.exception("an event loop has ended")
+            self.startup.put(error)
+            log.exception("the event loop for async tasks has failed")
 
-    async def live(self) -> None:
-        self.over = asyncio.Event()
+    async def _serve(self) -> None:
+        self.closing = asyncio.Event()
         async with self.lifespan.enter_async(only=True):
-            self.made.put(asyncio.get_running_loop())
-            await self.over.wait()
-            if left := list(self.interrupted):
-                await asyncio.wait(left, timeout=EXIT_SECONDS / 8)
+            self.variables = contextvars.copy_context()
+            self.startup.put(asyncio.get_running_loop())
+            await self.closing.wait()
+            if self.tasks:
+                # Their `finally` blocks may need what the hooks are about to close.
+                await asyncio.wait(self.tasks, timeout=EXIT_SECONDS / 8)
 
-    def end(self) -> None:
+    def call_soon(self, callback: collections.abc.Callable[[], object], variables: contextvars.Context | None = None) -> None:
+        """From any thread. Does nothing if the loop is closed."""
         with contextlib.suppress(RuntimeError):
-            self.loop.call_soon_threadsafe(self.over.set)
+            self.loop.call_soon_threadsafe(callback, context=variables)
 
-    def look(self) -> None:
-        """Asks whether it goes on. Once it has not for too long, the log names what holds it up."""
-        self.silence += 1
-        if self.silence == 1:
-            with contextlib.suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(self.answer)
-        elif self.silence == 1 + BLOCKED_LOOP_SECONDS / TICK_SECONDS:
+    def tick(self) -> None:
+        """Pings the loop. If it does not respond in time, logs the function that blocks it."""
+        self.silent_ticks += 1
+        if self.silent_ticks == 1:
+            self.call_soon(self._respond)
+        elif self.silent_ticks == 1 + _BLOCKED_LOOP_SECONDS / TICK_SECONDS:
             self.is_blocked = True
-            running = asyncio.current_task(self.loop)
-            log.error(
-                "%s holds up all async handlers: what blocks belongs into `asyncio.to_thread`, or into a handler without `async`. "
-                "Later ones begin on another loop\n%s", running.get_name() if running else "a callback", format_thread_stack(self.ident))
+            running = asyncio.current_task(self.loop) if self.loop.is_running() else None
+            log.error("%s blocks the event loop of all async handlers: move blocking calls to `asyncio.to_thread`, or remove `async`\n%s",
+                      running.get_name() if running else "a callback", format_thread_stack(self.ident))
 
-    def answer(self) -> None:
-        self.silence = 0
+    def _respond(self) -> None:
+        self.silent_ticks = 0
         self.is_blocked = False
 
 
-class _LoopCall:
-    """Of a handler on a loop: one that it has not begun goes to another loop."""
+class LoopCall:
+    """An awaitable that can be offered to several loops, and runs on the first that gets to it."""
 
-    def __init__(self, result: collections.abc.Awaitable[typing.Any], running: Running, loop: HandlerLoop) -> None:
-        self.loop = loop
-        self.result = result
-        self.running = running
+    def __init__(
+        self, make: collections.abc.Callable[[], collections.abc.Awaitable[typing.Any]], name: str, variables: contextvars.Context | None = None,
+    ) -> None:
+        self.make = make
+        self.name = name
+        #: None: those of the loop.
+        self.variables = variables
+        self.result: concurrent.futures.Future[typing.Any] = concurrent.futures.Future()
         self.claim = threading.Lock()
-        self.begun = threading.Event()
-        self.is_interrupted = False
-        self.ending: BaseException | None = None
+        self.offered_to: HandlerLoop | None = None
+        self.loop: HandlerLoop | None = None
+        self.task: asyncio.Task[typing.Any] | None = None
+        self.is_cancel_pending = False
 
-    async def take(self) -> typing.Any:
-        if not self.claim.acquire(blocking=False):
-            return None
-        self.begun.set()
-        if current := asyncio.current_task():
-            current.set_name(self.running.name)
-            self.task = current
-            self.running.interrupt = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self.interrupt)
-            if self.running.context.stopped:
-                self.interrupt()
-        try:
-            return await self.result
-        except (SystemExit, KeyboardInterrupt) as error:
-            # Out of a task they would end the loop, and with it the handlers of others.
-            self.ending = error
+    def offer(self, loop: HandlerLoop) -> None:
+        def create_task() -> None:
+            task = loop.loop.create_task(self._run(loop), name=self.name)
+            loop.tasks.add(task)
+            task.add_done_callback(loop.tasks.discard)
 
-    def interrupt(self) -> None:
-        """Once: what it does at its end is not to be interrupted, too. A function with a `Context` asks that, and ends by itself."""
-        if not self.is_interrupted and not self.running.has_context:
-            self.is_interrupted = True
-            self.loop.interrupted.add(self.task)
+        self.offered_to = loop
+        loop.call_soon(create_task, (loop.variables if self.variables is None else self.variables).copy())
+
+    def cancel(self) -> None:
+        """From any thread, also before the call has started."""
+        self.is_cancel_pending = True
+        if self.loop:
+            self.loop.call_soon(self._deliver_cancel)
+
+    def _deliver_cancel(self) -> None:
+        if self.is_cancel_pending and self.task:
+            self.is_cancel_pending = False
             self.task.cancel()
 
-    def has_begun(self) -> bool:
-        """Waits for a while. False: it never will."""
-        return any(self.begun.wait(TICK_SECONDS) for _ in range(int(BLOCKED_LOOP_SECONDS / TICK_SECONDS))) or not self.claim.acquire(blocking=False)
+    async def _run(self, loop: HandlerLoop) -> None:
+        if not self.claim.acquire(blocking=False):
+            return
+        self.task, self.loop = asyncio.current_task(), loop
+        self._deliver_cancel()
+        try:
+            result = await self.make()
+        except BaseException as error:  # noqa: BLE001  The caller gets it.
+            self.result.set_exception(error)
+        else:
+            self.result.set_result(result)
 
 
 class HandlerLoops:
-    """One loop for all `async` handlers of a worker, so that they can share connections; and further ones while it is blocked."""
+    """One loop for all `async` functions of a process, so that they can share connections. It starts on first use."""
 
     def __init__(self, lifespan: Hooks) -> None:
         self.lifespan = lifespan
+        self.variables = contextvars.copy_context()
         self.lock = threading.Lock()
-        self.all: list[HandlerLoop] = []
+        self.loops: list[HandlerLoop] = []
 
-    def free(self) -> HandlerLoop:
+    def current(self) -> HandlerLoop:
+        """Prefers a loop that is not blocked. Only the first call waits for a loop to start."""
+        if not self.loops:
+            return self.unblocked()
+        return next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), self.loops[-1])
+
+    def unblocked(self) -> HandlerLoop:
+        """Starts another loop if all are blocked."""
         with self.lock:
-            found = next((loop for loop in self.all if loop.is_alive() and not loop.is_blocked), None)
+            found = next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), None)
             if not found:
-                found = HandlerLoop(self.lifespan)
-                self.all.append(found)
+                found = HandlerLoop(self.lifespan, self.variables)
+                self.loops.append(found)
             return found
 
-    def run(self, result: collections.abc.Awaitable[typing.Any], running: Running) -> typing.Any:
-        """Waits for what a handler has returned."""
-        while True:
-            loop = self.free()
-            turn = _LoopCall(result, running, loop)
-            future = asyncio.run_coroutine_threadsafe(turn.take(), loop.loop)
-            if turn.has_begun():
-                running.loop, running.cancel = loop, future.cancel
-                try:
-                    value = future.result()
-                except concurrent.futures.CancelledError:
-                    running.context.check()
-                    raise
-                if turn.ending:
-                    raise turn.ending
-                return value
-            loop.is_blocked = True
+    def wait(self, pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
+        """Runs an awaitable with the caller's context variables, and returns its result."""
+        return self.wait_for(LoopCall(lambda: pending, "a handler", contextvars.copy_context()))
 
-    def look(self) -> None:
-        for loop in self.all:
-            loop.look()
+    def wait_for(self, call: LoopCall) -> typing.Any:
+        call.offer(self.current())
+        try:
+            return call.result.result()
+        finally:
+            # A signal may have interrupted the wait.
+            if not call.result.done():
+                call.cancel()
 
-    def end(self, patience: float) -> None:
-        for loop in self.all:
-            loop.end()
-        end = time.monotonic() + patience
-        for loop in self.all:
-            loop.join(max(0, end - time.monotonic()))
-
-
-async def awaited(result: collections.abc.Awaitable[typing.Any]) -> typing.Any:
-    return await result
+    def close(self, timeout: float) -> None:
+        deadline = time.monotonic() + timeout
+        for loop in self.loops:
+            loop.call_soon(loop.closing.set)
+        for loop in self.loops:
+            loop.join(max(0, deadline - time.monotonic()))

@@ -1,54 +1,55 @@
-"""Threads that run handlers."""
+"""Threads that run plain task functions."""
 
 from __future__ import annotations
 
-import collections
 import collections.abc
 import queue
 import threading
 
 
 class HandlerThread(threading.Thread):
-    """Runs handlers. No end of a process waits for it, since a handler may hang; but for threads that handlers make, unless they say otherwise."""
+    """A daemon thread, because a function may hang. Threads that the function starts are not daemons, just as if it ran in the main thread."""
 
-    def __init__(self, work: collections.abc.Callable[[], None], name: str) -> None:
-        self.has_begun = False
-        super().__init__(target=work, name=name, daemon=True)
+    def __init__(self, target: collections.abc.Callable[[], None], name: str) -> None:
+        self.has_started = False
+        super().__init__(target=target, name=name, daemon=True)
 
     @property
     def daemon(self) -> bool:
-        """Read when it begins, and then by threads that it makes: they are what it is."""
-        return not self.has_begun
+        """Read once to start this thread, and afterwards by the threads that inherit from it."""
+        return not self.has_started
 
     @daemon.setter
     def daemon(self, _: bool) -> None:
         raise RuntimeError("cannot set daemon status of active thread")
 
     def run(self) -> None:
-        self.has_begun = True
+        self.has_started = True
         super().run()
 
 
 class HandlerThreads:
-    """Threads for handlers, which are used again: functions keep things in `threading.local`."""
+    """A pool that grows on demand. Threads are reused, because functions keep connections in `threading.local`."""
 
     def __init__(self) -> None:
-        self.jobs: queue.SimpleQueue[collections.abc.Callable[[], None] | None] = queue.SimpleQueue()
+        self.calls: queue.SimpleQueue[collections.abc.Callable[[], collections.abc.Callable[[], None]] | None] = queue.SimpleQueue()
         self.idle = threading.Semaphore(0)
         self.count = 0
 
-    def begin(self, job: collections.abc.Callable[[], None]) -> None:
-        self.jobs.put(job)
+    def submit(self, call: collections.abc.Callable[[], collections.abc.Callable[[], None]]) -> None:
+        """`call` returns its completion. That runs once the thread counts as idle, so that the next call does not start another thread."""
+        self.calls.put(call)
         if not self.idle.acquire(blocking=False):
-            HandlerThread(self.work, f"apus-handler_{self.count}").start()
+            HandlerThread(self._work, f"apus-handler_{self.count}").start()
             self.count += 1
 
-    def work(self) -> None:
-        while job := self.jobs.get():
-            job()
-            del job
+    def _work(self) -> None:
+        while call := self.calls.get():
+            complete = call()
             self.idle.release()
+            complete()
+            del call, complete
 
-    def end(self) -> None:
+    def close(self) -> None:
         for _ in range(self.count):
-            self.jobs.put(None)
+            self.calls.put(None)

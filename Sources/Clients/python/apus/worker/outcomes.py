@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import datetime
 import math
@@ -13,52 +12,52 @@ from apus.encoding import safe_text, to_json, truncate_middle
 from apus.errors import Failure, NotJSON, Refused, RenamedFailure, Stopped
 from apus.limits import MAX_ERROR_BYTES, MAX_NAME_BYTES, MAX_RESULT_BYTES, MAX_RETRY_AFTER_SECONDS
 from apus.logs import log
-from apus.worker.tracebacks import format_error, user_traceback
+from apus.worker.tracebacks import format_error, leaf_exceptions
 
 
-def error_document(
-    type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None,
-) -> dict[str, typing.Any]:
-    """A failure in a form that each node takes. How a failure is told never decides what becomes of its task."""
-    failure = {
+def error_document(type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None) -> dict[str, typing.Any]:
+    """Fits any input to what nodes accept, so that the text of a failure never decides the fate of its task."""
+    document = {
         "type": safe_text(type or "failure").encode()[:MAX_NAME_BYTES].decode(errors="ignore"),
-        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable),
-    }
+        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable)}
     if retry_after is not None:
         try:
-            rest = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
+            delay = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
         except (TypeError, ValueError, OverflowError):
-            rest = math.nan
-        if math.isnan(rest):
-            log.warning("retry_after is no number of seconds: %r. The task is tried again as its own policy says", retry_after)
+            delay = math.nan
+        if math.isnan(delay):
+            log.warning("retry_after must be a number of seconds, got %r: the task's retry policy applies instead", retry_after)
         else:
-            failure["retry_after"] = min(max(rest, 0), MAX_RETRY_AFTER_SECONDS)
-    return failure
+            document["retry_after"] = min(max(delay, 0), MAX_RETRY_AFTER_SECONDS)
+    return document
 
 
 @dataclasses.dataclass(frozen=True)
 class Outcome:
-    """How an attempt has ended, as the cluster is told."""
-
     lease: str
-    #: JSON: the object without its first member, which is the lease.
-    end: bytes
-    #: Whether its task may be tried again, should no node take the outcome as it is.
+    #: The second member of the outcome's JSON object, such as `"result":7`. It is serialized once, in the process that ran the function.
+    member: bytes
+    #: Whether the task may be retried if a node rejects this outcome.
     is_retryable: bool = False
-    #: It says only that the real outcome was refused.
-    is_refusal: bool = False
+    #: It replaces an outcome that a node rejected.
+    is_replacement: bool = False
 
     @property
     def text(self) -> bytes:
-        return b'{"lease":"' + self.lease.encode() + b'",' + self.end + b"}"
+        return b'{"lease":"' + self.lease.encode() + b'",' + self.member + b"}"
+
+    @property
+    def kind(self) -> str:
+        """`result`, `error`, `wait` or `release`."""
+        return self.member[1:self.member.index(b'"', 1)].decode()
 
     @staticmethod
     def released(lease: str) -> Outcome:
         return Outcome(lease, b'"release":true')
 
     @staticmethod
-    def failed(lease: str, failure: dict[str, typing.Any], *, is_refusal: bool = False) -> Outcome:
-        return Outcome(lease, b'"error":' + to_json(failure), is_retryable=failure["retryable"], is_refusal=is_refusal)
+    def failed(lease: str, error: dict[str, typing.Any], *, is_replacement: bool = False) -> Outcome:
+        return Outcome(lease, b'"error":' + to_json(error), is_retryable=error["retryable"], is_replacement=is_replacement)
 
     @staticmethod
     def returned(lease: str, result: typing.Any) -> Outcome:
@@ -67,35 +66,40 @@ class Outcome:
         except NotJSON as error:
             return Outcome.failed(lease, error_document("result_not_json", error, retryable=False))
         if len(text) > MAX_RESULT_BYTES:
-            message = f"the result has {len(text)} bytes, more than the {MAX_RESULT_BYTES} that are kept"
+            message = f"the result has {len(text)} bytes, more than the limit of {MAX_RESULT_BYTES}"
             return Outcome.failed(lease, error_document("result_too_large", message, retryable=False))
         return Outcome(lease, b'"result":' + text)
 
     @staticmethod
     def raised(lease: str, error: BaseException, final: tuple[type[BaseException], ...] = (), app: str = "") -> Outcome:
-        """`final`: what no retry can help, as the definition of the function says. `app`: the version of the code."""
-        if isinstance(error, Stopped):
-            return Outcome.released(lease)
-        if isinstance(error, Later):
-            return Outcome(lease, b'"wait":' + to_json(error._wait))
-        name = type(error).__name__
-        if not getattr(error, "_apus_is_told", False):
-            # One exception may end a whole chunk.
-            with contextlib.suppress(Exception):
-                setattr(error, "_apus_is_told", True)  # noqa: B010
-            log.warning("an attempt of task %s has failed", lease.partition(".")[0],
-                        exc_info=error.with_traceback(user_traceback(error.__traceback__)))
-        try:
-            if isinstance(error, RenamedFailure):
-                failure = error_document(error.type, format_error(error.__cause__ or error, app))
-            elif isinstance(error, Failure):
-                failure = error_document(error.type, error, error.retryable, error.retry_after)
-            else:
-                failure = error_document(name, format_error(error, app), not isinstance(error, final))
-        except Exception as another:  # noqa: BLE001  An exception of a user may have faults of its own.
-            failure = error_document(name, f"{name}, which cannot be shown: {safe_text(another)}")
-        return Outcome.failed(lease, failure)
+        """`final`: the exceptions that are not retried. `app`: the name and version of the application.
 
-    def refused(self, refusal: Refused) -> Outcome:
-        """The task has to end all the same."""
-        return Outcome.failed(self.lease, error_document("result_refused", refusal, self.is_retryable), is_refusal=True)
+        An exception group, as from `asyncio.TaskGroup`, counts as its members. Errors take precedence over `Stopped` and `Later`.
+        """
+        leaves = leaf_exceptions(error)
+        errors = [leaf for leaf in leaves if not isinstance(leaf, (Stopped, Later))]
+        if not errors:
+            later = next((leaf for leaf in leaves if isinstance(leaf, Later)), None)
+            return Outcome(lease, b'"wait":' + to_json(later._wait)) if later else Outcome.released(lease)
+        name = type(error).__name__
+        try:
+            return Outcome.failed(lease, _describe_failure(error, errors, final, app))
+        except Exception as another:  # noqa: BLE001  An application's exception class may itself be faulty.
+            return Outcome.failed(lease, error_document(name, f"{name}, which cannot be shown: {safe_text(another)}"))
+
+    def replacement(self, rejection: Refused) -> Outcome:
+        """What to report after a node rejected this outcome, since the attempt must end anyway."""
+        return Outcome.failed(self.lease, error_document("result_refused", rejection, self.is_retryable), is_replacement=True)
+
+
+def _describe_failure(error: BaseException, leaves: list[BaseException], final: tuple[type[BaseException], ...], app: str) -> dict[str, typing.Any]:
+    def is_final(one: BaseException) -> bool:
+        return not one.retryable if isinstance(one, Failure) else isinstance(one, final)
+
+    if isinstance(error, RenamedFailure):
+        return error_document(error.type, format_error(error.__cause__ or error, app), error.retryable)
+    failures = [leaf for leaf in leaves if isinstance(leaf, Failure)]
+    if len(failures) == len(leaves):
+        decisive = max(failures, key=is_final)
+        return error_document(decisive.type, decisive, decisive.retryable, decisive.retry_after)
+    return error_document(type(error).__name__, format_error(error, app), not any(map(is_final, (error, *leaves))))

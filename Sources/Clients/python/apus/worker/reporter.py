@@ -1,142 +1,131 @@
-"""Tells nodes how attempts have ended, until one has each of them."""
+"""Reports the outcomes of attempts until a node has acknowledged each of them."""
 
 from __future__ import annotations
 
 import asyncio
 import collections
-import collections.abc
-import contextlib
-import logging
 import math
 import random
 import time
 import typing
 
-import apus
+from apus.errors import Refused, Unavailable
 from apus.limits import MAX_BATCH_BYTES, MAX_BATCH_OUTCOMES
+from apus.logs import log
 from apus.transport.link import Link
 from apus.transport.nodes import NodeList
-from apus.worker.answers import Answer, read_verdicts
 from apus.worker.outcomes import Outcome
+from apus.worker.responses import parse_verdicts
 
-log = logging.getLogger("apus")
+#: A lease request without a response after this long is waiting for tasks, so outcomes cannot wait for the next one.
+_PIGGYBACK_SECONDS = 0.005
 
-#: A request for work that has not been answered by then waits for work. What ends meanwhile is told on a connection of its own.
-_QUICK = 0.005
+
+class Backoff:
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        self.seconds = 0.05
+
+    def next_delay(self) -> float:
+        delay, self.seconds = self.seconds * random.uniform(0.5, 1), min(2, self.seconds * 2)
+        return delay
 
 
 class Reporter:
-    """Most outcomes go with the next request for work. While that waits they are told alone."""
+    """Most outcomes go with the next lease request. While a lease request is waiting, they are sent on a second connection."""
 
     def __init__(self, nodes: NodeList) -> None:
-        self.nodes = nodes
         self.link = Link(nodes)
-        self.untold: collections.deque[Outcome] = collections.deque()
-        #: One of them was refused, and the others were not: each goes by itself.
-        self.alone: collections.deque[Outcome] = collections.deque()
-        #: Leases whose outcomes are on their way, alone.
-        self.telling: set[str] = set()
-        #: From when on they are told alone.
-        self.due = 0.0
-        self.news = asyncio.Event()
-        #: Some versions of Python lose a cancellation that comes at the wrong moment.
-        self.is_over = False
+        self.queued: collections.deque[Outcome] = collections.deque()
+        #: From a rejected batch. They are sent one by one, to find the outcome that caused the rejection.
+        self.suspects: collections.deque[Outcome] = collections.deque()
+        self.in_flight: set[str] = set()
+        #: From when on queued outcomes use the second connection.
+        self.send_at = 0.0
+        self.wakeup = asyncio.Event()
+        #: Some Python versions lose a cancellation that coincides with a timeout, so loops also check this.
+        self.is_closed = False
 
     @property
     def leases(self) -> list[str]:
-        """They are held until a node has their outcomes."""
-        return [*self.telling, *(outcome.lease for outcome in (*self.alone, *self.untold))]
+        """They stay held until their outcomes are acknowledged."""
+        return [*self.in_flight, *(outcome.lease for outcome in (*self.suspects, *self.queued))]
 
     def add(self, outcome: Outcome) -> None:
-        self.untold.append(outcome)
-        if self.due < math.inf:
-            self.news.set()
+        self.queued.append(outcome)
+        if self.send_at < math.inf:
+            self.wakeup.set()
 
-    def wait_for(self, request: float) -> None:
-        """A request for work has gone at this time; infinity: it was answered."""
-        self.due = request + _QUICK
-        if self.untold:
-            self.news.set()
+    def hold(self, request_time: float) -> None:
+        """Holds outcomes back for a moment after a lease request was sent. Infinity: the next request is imminent."""
+        self.send_at = request_time + _PIGGYBACK_SECONDS
+        if self.queued:
+            self.wakeup.set()
 
-    def refused(self, outcomes: list[Outcome], error: apus.Refused) -> None:
-        """The task has to end all the same."""
-        log.error("outcomes were refused: %s", error)
-        if len(outcomes) == 1:
-            outcomes = [] if outcomes[0].is_refusal else [outcomes[0].refused(error)]
-        self.alone.extend(outcomes)
-        self.news.set()
-
-    def put_back(self, outcomes: collections.abc.Iterable[Outcome]) -> None:
-        """They did not get there."""
-        self.untold.extendleft(reversed(list(outcomes)))
-
-    def take(self) -> list[Outcome]:
-        """As many as one request may bring."""
-        taken: list[Outcome] = []
+    def take_batch(self) -> list[Outcome]:
+        batch: list[Outcome] = []
         size = 0
-        while self.untold and len(taken) < MAX_BATCH_OUTCOMES:
-            size += len(self.untold[0].end)
-            if taken and size > MAX_BATCH_BYTES:
+        while self.queued and len(batch) < MAX_BATCH_OUTCOMES:
+            size += len(self.queued[0].member)
+            if batch and size > MAX_BATCH_BYTES:
                 break
-            taken.append(self.untold.popleft())
-        return taken
+            batch.append(self.queued.popleft())
+        return batch
 
-    def judge(self, outcomes: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> None:
-        """What no node could take is told again."""
-        self.untold.extend(outcome for outcome, verdict in zip(outcomes, verdicts) if verdict["error"])
+    def requeue(self, batch: list[Outcome]) -> None:
+        self.queued.extendleft(reversed(batch))
 
-    async def report(self) -> None:
-        """Tells how attempts end while a request for work waits."""
-        pause = 0.05
-        while not self.is_over:
-            await self.news.wait()
-            self.news.clear()
-            while not self.is_over and (self.alone or self.untold and self.due < math.inf):
-                rest = self.due - time.monotonic()
-                if rest > 0 and not self.alone:
-                    await asyncio.sleep(rest)
-                    continue
-                if await self.tell([self.alone.popleft()] if self.alone else self.take()):
-                    pause = 0.05
+    def handle_verdicts(self, batch: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> bool:
+        """Queues again what no node could record. Returns whether all was acknowledged."""
+        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts):]
+        self.queued.extend(unrecorded)
+        return not unrecorded
+
+    def handle_rejection(self, batch: list[Outcome], error: Refused) -> None:
+        log.error("the cluster rejected outcomes: %s", error)
+        if len(batch) == 1:
+            batch = [] if batch[0].is_replacement else [batch[0].replacement(error)]
+        self.suspects.extend(batch)
+        self.wakeup.set()
+
+    async def run(self) -> None:
+        backoff = Backoff()
+        while not self.is_closed:
+            await self.wakeup.wait()
+            self.wakeup.clear()
+            while not self.is_closed and (self.suspects or self.queued and self.send_at < math.inf):
+                if (delay := self.send_at - time.monotonic()) > 0 and not self.suspects:
+                    await asyncio.sleep(delay)
+                elif await self.send([self.suspects.popleft()] if self.suspects else self.take_batch()):
+                    backoff.reset()
                 else:
-                    await asyncio.sleep(pause * random.uniform(0.5, 1))
-                    pause = min(2, pause * 2)
+                    await asyncio.sleep(backoff.next_delay())
 
-    async def tell(self, outcomes: list[Outcome]) -> bool:
-        """False: no node can take them now."""
-        leases = {outcome.lease for outcome in outcomes}
-        self.telling |= leases
+    async def send(self, batch: list[Outcome]) -> bool:
+        """Returns False if the outcomes must be sent again later."""
+        leases = {outcome.lease for outcome in batch}
+        self.in_flight |= leases
         try:
-            body = b"[" + b",".join(outcome.text for outcome in outcomes) + b"]"
-            verdicts = await self.link.post("/api/leases/outcomes", body, 30, read_verdicts)
-            self.judge(outcomes, verdicts)
-            return not any(verdict["error"] for verdict in verdicts)
-        except apus.Unavailable as error:
-            log.warning("an outcome could not be told: %s", error)
-            self.put_back(outcomes)
+            body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
+            return self.handle_verdicts(batch, await self.link.post("/api/leases/outcomes", body, 30, parse_verdicts))
+        except Unavailable as error:
+            log.warning("could not report an outcome, and will retry: %s", error)
+            self.requeue(batch)
             return False
-        except apus.Refused as error:
-            self.refused(outcomes, error)
+        except Refused as error:
+            self.handle_rejection(batch, error)
             return True
         except asyncio.CancelledError:
-            self.put_back(outcomes)
+            self.requeue(batch)
             raise
         finally:
-            self.telling -= leases
+            self.in_flight -= leases
 
-    async def finish(self) -> None:
-        """Returns once all is told."""
+    async def flush(self) -> None:
+        """Waits until `run` has had every outcome acknowledged."""
         while self.leases:
-            self.due = 0
-            self.news.set()
+            self.send_at = 0
+            self.wakeup.set()
             await asyncio.sleep(0.01)
-
-    async def leave(self, farewell: bytes) -> None:
-        """The last words: how attempts have ended, and that nobody need wait for this worker. The old connection may be one that nobody answers."""
-        self.link = Link(self.nodes)
-        # Each node is asked once.
-        tries = len(self.nodes.addresses)
-        while tries and (outcomes := self.take()):
-            tries -= not await self.tell(outcomes)
-        with contextlib.suppress(apus.Refused, apus.Unavailable):
-            await self.link.post("/api/leases", farewell, 5, Answer.read)

@@ -1,0 +1,38 @@
+"""Reports final failures to Sentry, if the application has loaded its SDK."""
+
+from __future__ import annotations
+
+import collections.abc
+import contextlib
+import logging
+import sys
+import typing
+
+
+def sentry_isolation_scope() -> contextlib.AbstractContextManager[typing.Any]:
+    """Keeps the tags, the user and the breadcrumbs of one attempt from reaching the next."""
+    isolation_scope = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", contextlib.nullcontext)
+    return isolation_scope()
+
+
+@contextlib.contextmanager
+def reporting_to_sentry(record: logging.LogRecord) -> collections.abc.Iterator[None]:
+    """Wraps the logging of a record. Before version 3 the SDK turns an ERROR record into an event by itself; later only if configured to."""
+    sdk: typing.Any = sys.modules.get("sentry_sdk")
+    if not sdk or record.levelno < logging.ERROR or getattr(sdk, "VERSION", "1.").startswith(("0.", "1.", "2.")):
+        yield
+        return
+    previous_event = sdk.last_event_id()
+    yield
+    if sdk.last_event_id() != previous_event:
+        return
+    with sdk.new_scope() as scope:
+        for name, value in vars(record).items():
+            if name.startswith("apus_"):
+                scope.set_extra(name, value)
+        if record.exc_info:
+            sdk.capture_exception(record.exc_info)
+        else:
+            # The message has the task's id, which must not make each event an issue of its own.
+            scope.fingerprint = ["apus", getattr(record, "apus_task_type", ""), getattr(record, "apus_error_type", "")]
+            sdk.capture_message(record.getMessage(), level="error")

@@ -1,0 +1,76 @@
+"""What the two kinds of child process have in common."""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+import json
+import os
+import resource
+import signal
+import sys
+import typing
+
+from apus.client import Client
+from apus.forks import ProcessLocal
+from apus.progress import ProgressSink
+from apus.registry import default_registry
+from apus.worker import frames
+from apus.worker.claims import Claims
+from apus.worker.failure_log import FailedAttempt
+from apus.worker.job import JobEnvironment
+from apus.worker.settings import Settings
+from apus.worker.shared_page import SharedPage
+
+
+class Child(ProcessLocal, abc.ABC):
+    def __init__(self, channel: frames.ChildChannel, page: SharedPage, claims: Claims, settings: Settings, supervisor_pid: int) -> None:
+        self.channel = channel
+        self.page = page
+        self.claims = claims
+        self.settings = settings
+        self.supervisor_pid = supervisor_pid
+        self.pid = os.getpid()
+        super().__init__()
+
+    def _reset(self) -> None:
+        """A process that a task forks must react to signals as usual."""
+        if os.getpid() != self.pid:
+            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+                signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
+
+    @abc.abstractmethod
+    def prepare(self, stack: contextlib.ExitStack) -> None:
+        """Called inside the plain lifespan hooks. `stack` is closed before they end."""
+
+    @abc.abstractmethod
+    def serve(self) -> None:
+        """Runs jobs until the supervisor closes the channel, or the process must be replaced."""
+
+    def handle_signal(self, *_: typing.Any) -> None:
+        if os.getppid() != self.supervisor_pid:
+            # Nobody is left to report outcomes.
+            os.killpg(0, signal.SIGKILL)
+
+    def job_environment(self, progress: ProgressSink) -> JobEnvironment:
+        return JobEnvironment(default_registry, Client(*self.settings.nodes), progress, lambda: self.page.is_stopping, self.settings.app)
+
+    def receive(self) -> tuple[bytes, typing.Any] | None:
+        """The next frame with its parsed body, or None at the end. Logs the failures that the supervisor passes on."""
+        while frame := self.channel.receive():
+            if frame[0] != frames.FAILURE:
+                return frame[0], json.loads(frame[1])
+            FailedAttempt(*json.loads(frame[1])).write()
+        return None
+
+    def exceeds_memory_limit(self) -> bool:
+        return bool(self.settings.max_memory_bytes) and _resident_bytes() > self.settings.max_memory_bytes
+
+
+def _resident_bytes() -> int:
+    try:
+        with open("/proc/self/statm", "rb") as file:
+            return int(file.read().split()[1]) * resource.getpagesize()
+    except OSError:
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak * 1024

@@ -1,0 +1,92 @@
+"""The command `python -m apus worker`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import sys
+
+from apus.client import Client
+from apus.worker.settings import Settings
+
+
+def add(parser: argparse.ArgumentParser) -> None:
+    option = parser.add_argument
+    option("modules", nargs="*", metavar="MODULE", help="shop.tasks, shop/tasks.py, or 'shop.*' for every module `tasks` in the package `shop`")
+    option("--node", nargs="+", action="extend", default=[], metavar="URL", help="the nodes to use, with failover between them (APUS_URL)")
+    option("--slots", type=_slots, default=4, metavar="N", help="processes, each of which runs one task at a time (4)")
+    option("--async-slots", type=_slots, default=100, metavar="N", help="`async` tasks that run at once, in one more process (100)")
+    option("--queues", nargs="+", action="extend", default=[], metavar="QUEUE", help="take tasks only from these queues (all)")
+    option("--name", default="", help="the worker's name in the cluster (the host name)")
+    option("--app", default="", help="the application and its version, such as 'shop 41', for `apus workers` and the dashboard")
+    option("--max-tasks", type=_positive, default=0, metavar="N", help="replace a process after this many tasks")
+    option("--max-memory", type=_bytes, default=0, metavar="SIZE", help="replace a process that uses more memory after a task, such as 500M")
+    option("--stop-seconds", type=_seconds, default=25, metavar="S", help="the longest time from SIGTERM or Ctrl-C to the exit (25)")
+    option("--health", type=_health_target, default="", metavar="[HOST:]PORT|FILE",
+           help="serve /livez, /readyz and /metrics on a port, or touch a file every second")
+    option("--reload", action="store_true", help="import the modules again when a source file changes; running tasks keep the old code")
+    option("--log-level", default="", choices=["DEBUG", "INFO", "WARNING", "ERROR"], help="overrides the application's level (INFO)")
+    parser.set_defaults(run=run)
+
+
+def run(options: argparse.Namespace) -> int:
+    if not hasattr(os, "fork"):
+        return _usage_error("this system cannot fork: call apus.work() from your own program, which runs tasks in threads")
+    from apus.worker import supervisor
+
+    if not options.modules:
+        return _usage_error("name a module, such as shop.tasks, before the options, since some options take several values")
+    nodes = options.node or [url for url in re.split(r"[\s,]+", os.environ.get("APUS_URL", "")) if url]
+    if not nodes:
+        return _usage_error("name a node, such as --node http://127.0.0.1:8000, or set APUS_URL")
+    try:
+        Client(*nodes)
+    except ValueError as error:
+        return _usage_error(str(error))
+    return supervisor.run(Settings(
+        modules=options.modules, nodes=nodes, slots=options.slots, async_slots=options.async_slots, name=options.name, queues=options.queues,
+        stop_seconds=options.stop_seconds, max_tasks=options.max_tasks, max_memory_bytes=options.max_memory, log_level=options.log_level,
+        health=options.health, reload=options.reload, app=options.app))
+
+
+def _usage_error(reason: str) -> int:
+    print(f"python -m apus worker: {reason}", file=sys.stderr)
+    return 2
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or not int(text):
+        raise argparse.ArgumentTypeError(f"must be a positive integer, got {text!r}")
+    return int(text)
+
+
+def _slots(text: str) -> int:
+    """The cluster grants a worker at most 1,000 leases."""
+    if not text.isdecimal() or not 1 <= int(text) <= 1000:
+        raise argparse.ArgumentTypeError(f"must be 1...1000, got {text!r}")
+    return int(text)
+
+
+def _health_target(text: str) -> str:
+    port = text.rpartition(":")[2]
+    if port.isdecimal() and int(port) > 65535:
+        raise argparse.ArgumentTypeError(f"must be a port up to 65535, or a file such as ./alive, got {text!r}")
+    return text
+
+
+def _seconds(text: str) -> float:
+    try:
+        seconds = float(text)
+    except ValueError:
+        seconds = -1
+    if not 0 <= seconds <= 1e7:
+        raise argparse.ArgumentTypeError(f"must be a number of seconds, got {text!r}")
+    return seconds
+
+
+def _bytes(text: str) -> int:
+    match = re.fullmatch(r"(\d+(?:\.\d+)?)([KMG]?)i?B?", text, re.IGNORECASE)
+    if not match:
+        raise argparse.ArgumentTypeError(f"must be a size such as 500M or 2G, got {text!r}")
+    return int(float(match[1]) * 1024 ** " KMG".index(match[2].upper() or " "))

@@ -1,0 +1,131 @@
+"""One call of a task function, for one task or for a chunk of tasks."""
+
+from __future__ import annotations
+
+import contextvars
+import dataclasses
+import json
+import os
+import threading
+import typing
+
+from apus.attempts import Waiter, failure_variables, isolate_shared_variables, run_attempt
+from apus.client import Client
+from apus.context import Context
+from apus.progress import LeaseHandle, ProgressSink
+from apus.registry import Registry
+from apus.worker.exiting import exit_now
+from apus.worker.failure_log import FailedAttempt
+from apus.worker.outcomes import Outcome, error_document
+
+
+@dataclasses.dataclass(frozen=True)
+class JobEnvironment:
+    """What all jobs of one process share."""
+
+    registry: Registry
+    client: Client
+    progress: ProgressSink
+    is_stopping: typing.Callable[[], bool]
+    #: The name and version of the application, for error messages.
+    app: str
+
+
+def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
+    return error_document("timeout", f"the attempt exceeded its timeout of {task['timeout']:g} s")
+
+
+def chunk_task(tasks: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
+    """The tasks of a chunk as one, without what belongs to a single task."""
+    return tasks[0] | {
+        "id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "timeout": min(task["timeout"] for task in tasks),
+        "payload": [task["payload"] for task in tasks]}
+
+
+class Job:
+    """Turns whatever the function does into one outcome for each lease, and logs the failures.
+
+    `run` and `run_async` must be called in a new copy of the context variables, so that none that the function sets reach another job.
+    """
+
+    def __init__(self, leased: list[dict[str, typing.Any]], environment: JobEnvironment, **context_fields: typing.Any) -> None:
+        self.tasks: dict[str, dict[str, typing.Any]] = {each["lease"]: each["task"] for each in leased}
+        self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
+        self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
+        lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
+        self.context = Context._of(self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
+        self.app = environment.app
+        self.pid = os.getpid()
+        #: The thread in which a plain function is running.
+        self.thread: int | None = None
+        self.has_logged_timeout = False
+
+    @property
+    def name(self) -> str:
+        return f"the handler of {self.context.task_type!r} ({f'task {self.context.id}' if self.context.id else 'a chunk'})"
+
+    def run(self, wait: Waiter) -> list[Outcome]:
+        with isolate_shared_variables():
+            try:
+                try:
+                    # From here on, a signal handler may raise at any point.
+                    self.thread = threading.get_ident()
+                    self.context.check()
+                    result = run_attempt(self.definition, self.task, self.context, wait)
+                finally:
+                    self.thread = None
+            except BaseException as error:  # noqa: BLE001  The attempt needs an outcome, whatever the function raises.
+                return self._raised(error)
+            return self._returned(result)
+
+    async def run_async(self) -> list[Outcome]:
+        with isolate_shared_variables():
+            try:
+                self.context.check()
+                result = await run_attempt(self.definition, self.task, self.context)
+            except BaseException as error:  # noqa: BLE001  Even `SystemExit`, which would stop the loop for all other jobs.
+                return self._raised(error)
+            return self._returned(result)
+
+    def log_timeout(self, error: BaseException | None = None, stack: str | None = None) -> None:
+        """Logs where the function was when it timed out, once."""
+        if not self.has_logged_timeout:
+            self.has_logged_timeout = True
+            document = timeout_error(self.task)
+            # An error tracker names the event after the exception, and `CancelledError` would not say why.
+            timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
+            FailedAttempt.of(self.task, document).write(timeout, stack)
+
+    def _returned(self, result: typing.Any) -> list[Outcome]:
+        self._exit_forked_copy(None)
+        if not self.definition.chunk:
+            return [self._logged(Outcome.returned(next(iter(self.tasks)), result))]
+        return [
+            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each) if isinstance(each, BaseException)
+            else self._logged(Outcome.returned(lease, each)) for lease, each in zip(self.tasks, result)]
+
+    def _raised(self, error: BaseException) -> list[Outcome]:
+        self._exit_forked_copy(error)
+        return (failure_variables.get() or contextvars.copy_context()).run(self._failure_outcomes, error)
+
+    def _failure_outcomes(self, error: BaseException) -> list[Outcome]:
+        if self.context.stopped == "timeout" and not self.definition.chunk:
+            self.log_timeout(error)
+            return [Outcome.failed(lease, timeout_error(self.task)) for lease in self.tasks]
+        if self.context.stopped:
+            # Whatever a library made of the interruption, it is not a failure of the task.
+            return [Outcome.released(lease) for lease in self.tasks]
+        shared = Outcome.raised("", error, self.definition.final, self.app)
+        # One traceback is enough for a chunk: it goes with a task that is not retried, if there is one.
+        main = max(self.tasks, key=lambda lease: bool(self.tasks[lease].get("last_attempt")))
+        return [self._logged(dataclasses.replace(shared, lease=lease), error if lease == main else None) for lease in self.tasks]
+
+    def _logged(self, outcome: Outcome, error: BaseException | None = None) -> Outcome:
+        if outcome.kind == "error":
+            FailedAttempt.of(self.tasks[outcome.lease], json.loads(outcome.text)["error"]).write(error)
+        return outcome
+
+    def _exit_forked_copy(self, error: BaseException | None) -> None:
+        """A function that forks without `os._exit` returns twice. Only the original process reports the outcome."""
+        if os.getpid() != self.pid:
+            exit_now(0 if not error else error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else 1)

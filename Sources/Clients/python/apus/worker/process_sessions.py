@@ -1,0 +1,352 @@
+"""The lease sessions of the supervisor, which run their attempts in child processes."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import collections.abc
+import contextlib
+import json
+import math
+import signal
+
+from apus.errors import Refused, Unavailable
+from apus.logs import log
+from apus.transport.link import Link
+from apus.transport.nodes import NodeList
+from apus.worker import frames
+from apus.worker.failure_log import FailedAttempt
+from apus.worker.outcomes import Outcome, error_document
+from apus.worker.processes import Process, ProcessTable
+from apus.worker.session import LINGER_SECONDS, Attempt, LeaseSession, SessionConfig
+from apus.worker.settings import ASYNC, SYNC
+from apus.worker.timing import TICK_SECONDS
+
+#: How long a function may keep running after it was told to stop, before its process is killed.
+KILL_AFTER_SECONDS = 5
+#: Replaced async processes that may still be finishing tasks. At this limit the current one stays in use.
+_MAX_RETIRING_ASYNC = 4
+_MAX_UNLOGGED_FAILURES = 1000
+
+
+class ProcessSession(LeaseSession):
+    role: str
+
+    def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
+        super().__init__(config, nodes)
+        self.table = table
+        self.on_import_failure = on_import_failure
+        self.processes: set[Process] = set()
+        #: The processes that can take a task now.
+        self.available: list[Process] = []
+        #: False once a reload has removed all its task types, or the worker is exiting.
+        self.is_active = True
+        #: They wait for a process that has the application's logging configuration.
+        self._unlogged: list[FailedAttempt] = []
+        self._background: set[asyncio.Task[None]] = set()
+
+    @abc.abstractmethod
+    def missing_processes(self) -> int:
+        """How many processes must be started."""
+
+    @abc.abstractmethod
+    def handle_outcomes(self, process: Process, kind: bytes, outcomes: collections.abc.Iterable[frames.TimedOutcome]) -> None: ...
+
+    async def send_progress(self, attempt: Attempt) -> None:
+        """Sends the attempt's progress, unless its process does that."""
+
+    def attempts_of(self, process: Process) -> list[Attempt]:
+        return [attempt for attempt in self.attempts.values() if attempt.executor is process]
+
+    def start_missing_processes(self) -> None:
+        if self.is_active and (self.waiting or not self.is_draining):
+            for _ in range(self.missing_processes()):
+                self.processes.add(self.table.start(self.role, self))
+
+    def deactivate(self) -> None:
+        """Retires all processes, and releases the attempts that were waiting for one."""
+        self.is_active = False
+        for process in list(self.processes):
+            self.retire(process)
+        self.dispatch()
+        self._wake_request()
+
+    def retire(self, process: Process) -> None:
+        """The process takes no more tasks, and exits once it has none."""
+        process.is_retiring = True
+        self.available = [other for other in self.available if other is not process]
+        if not self.attempts_of(process):
+            process.channel.close()
+            if not process.pid:
+                # A fork that is still starting exits when it finds its channel closed, and no exit will be reported.
+                self.processes.discard(process)
+                self.table.all.discard(process)
+                process.claims.close()
+
+    def dispatch(self) -> None:
+        # A response may have crossed the deactivation, and a draining session starts processes only for attempts that need one.
+        for attempt in [] if self.is_active else list(self.waiting):
+            self.stop(attempt, "shutdown")
+        super().dispatch()
+        if self.is_draining:
+            self.start_missing_processes()
+
+    def handle_frame(self, process: Process, kind: bytes, body: bytes) -> None:
+        if kind == frames.IMPORT_FAILED:
+            self.on_import_failure(body.decode())
+        elif kind != frames.READY:
+            self.handle_outcomes(process, kind, frames.TimedOutcome.decode_all(body))
+        elif process.is_retiring:
+            self.retire(process)
+        else:
+            self.available.append(process)
+            self._pass_on_failures()
+            self.handle_new_capacity()
+
+    def handle_exit(self, process: Process, reason: str) -> None:
+        self.processes.discard(process)
+        self.available = [other for other in self.available if other is not process]
+        attempts = self.attempts_of(process)
+        if attempts and process.killed_at == math.inf:
+            log.warning("process %d died with %d tasks: %s", process.pid, len(attempts), reason)
+        for attempt in attempts:
+            task = asyncio.create_task(self._finish_orphan(attempt, reason if process.killed_at == math.inf else ""))
+            self._background.add(task)
+            task.add_done_callback(self._background.discard)
+        if process.is_ready or process.is_retiring:
+            self.start_missing_processes()
+        else:
+            log.error("a process exited before it took a task: %s", reason)
+            asyncio.get_running_loop().call_later(1, self.start_missing_processes)
+
+    async def _finish_orphan(self, attempt: Attempt, reason: str) -> None:
+        """For an attempt whose process has died. `reason` is empty if the supervisor killed it."""
+        # Its last checkpoint must arrive before the outcome ends the lease.
+        await self.send_progress(attempt)
+        if attempt.stop_reason or not reason:
+            return self.finish(Outcome.released(attempt.lease))
+        error = error_document("killed" if "killed" in reason else "exited", reason)
+        self.log_failure(FailedAttempt.of(attempt.task, error))
+        self.finish(Outcome.failed(attempt.lease, error))
+
+    def log_failure(self, failure: FailedAttempt) -> None:
+        """Has a child log it, because only there is the application's logging configured, and its error tracker."""
+        self._unlogged.append(failure)
+        self._pass_on_failures()
+        if self.is_draining or not self.is_active or len(self._unlogged) > _MAX_UNLOGGED_FAILURES:
+            self.log_remaining_failures()
+
+    def log_remaining_failures(self) -> None:
+        while self._unlogged:
+            self._unlogged.pop(0).write()
+
+    def _pass_on_failures(self) -> None:
+        while self._unlogged and self.available:
+            self.available[-1].channel.send(frames.FAILURE, json.dumps(self._unlogged.pop(0)).encode())
+
+    def tick(self) -> None:
+        """Kills the processes of functions that do not stop."""
+        self.stop_timed_out()
+        self._pass_on_failures()
+        limit = KILL_AFTER_SECONDS / TICK_SECONDS
+        overdue = [attempt for attempt in self.attempts.values() if attempt.stop_reason and not self.is_needed(attempt)]
+        for attempt in overdue:
+            attempt.overdue_ticks += 1
+        stuck = [attempt for attempt in overdue if attempt.overdue_ticks >= limit]
+        for attempt in stuck:
+            process: Process = attempt.executor
+            # Other tasks in the async process may finish first, unless they are blocked, too.
+            may_kill = self.role == SYNC or process.page.is_blocked or all(other in stuck for other in self.attempts_of(process))
+            if attempt.overdue_ticks == limit:
+                log.error("%s is still running %d s after it was told to stop (%s): its process is killed%s",
+                          attempt.name, KILL_AFTER_SECONDS, attempt.stop_reason, "" if may_kill else " once its other tasks have finished")
+            if may_kill and process.killed_at == math.inf:
+                self.retire(process)
+                process.kill()
+        self.set_stuck_count(len(stuck))
+        self._kill_slow_exits()
+
+    def _kill_slow_exits(self) -> None:
+        """A lifespan hook or a thread that a task left behind can keep a retired process, and its slot, from ever ending."""
+        for process in self.processes:
+            if process.is_retiring and process.killed_at == math.inf and not self.attempts_of(process):
+                process.exit_ticks += 1
+                seconds = KILL_AFTER_SECONDS if process.was_interrupted else max(KILL_AFTER_SECONDS, self.table.settings.stop_seconds)
+                if process.exit_ticks >= seconds / TICK_SECONDS:
+                    log.warning("process %d did not exit within %g s, so it is killed", process.pid, seconds)
+                    process.kill()
+
+    def _send_jobs(self, process: Process, attempts: list[Attempt]) -> None:
+        kind = frames.TASKS if self.config.chunk_seconds is None else frames.CHUNK
+        process.channel.send(kind, f"[{','.join(attempt.text for attempt in attempts)}]".encode())
+        for attempt in attempts:
+            attempt.executor = process
+
+
+class SyncSession(ProcessSession):
+    """Each slot is a process. A chunk function has one process for all its slots."""
+
+    role = SYNC
+
+    def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
+        super().__init__(config, nodes, table, on_import_failure)
+        #: An estimate of the median run time by task type, in seconds.
+        self._durations: dict[str, float] = {}
+        self._progress_link = Link(nodes)
+        self._progress_lock = asyncio.Lock()
+
+    @property
+    def capacity(self) -> int:
+        is_chunked = self.config.chunk_seconds is not None
+        return (self.config.slots if is_chunked and self.available else len(self.available)) - len(self.waiting)
+
+    def missing_processes(self) -> int:
+        return (self.config.slots if self.config.chunk_seconds is None else 1) - len(self.processes)
+
+    def launch(self, attempts: list[Attempt]) -> int:
+        if not self.available:
+            return 0
+        process = self.available.pop()
+        if self.config.chunk_seconds is None:
+            attempts = attempts[:self._batch_size(attempts)]
+            process.claims.add(len(attempts) - 1)
+        for index, attempt in enumerate(attempts):
+            process.job_count += self.config.chunk_seconds is None or not index
+            attempt.job_number = process.job_count
+        self._send_jobs(process, attempts)
+        return len(attempts)
+
+    def _batch_size(self, attempts: list[Attempt]) -> int:
+        """Very short tasks share a process, because waking another one takes longer than running them."""
+        seconds = 0.0
+        for count, attempt in enumerate(attempts):
+            # An attempt with a job number was taken back from a batch that turned out to be slow.
+            seconds += 1 if attempt.job_number else self._durations.get(attempt.task["task_type"], 1)
+            if seconds >= LINGER_SECONDS / 2:
+                return max(1, count)
+        return len(attempts)
+
+    def interrupt(self, attempt: Attempt) -> None:
+        attempt.executor.was_interrupted = True
+        attempt.executor.page.request_stop(attempt.job_number, attempt.stop_reason)
+        attempt.executor.signal(signal.SIGTERM)
+
+    def rebalance(self, attempts: list[Attempt]) -> None:
+        for process in {attempt.executor for attempt in attempts if attempt.executor}:
+            self._take_back(process)
+
+    def handle_outcomes(self, process: Process, kind: bytes, outcomes: collections.abc.Iterable[frames.TimedOutcome]) -> None:
+        self._finish_all(outcomes)
+        if kind == frames.LAST_OUTCOMES:
+            process.is_retiring = True
+            self._take_back(process)
+        elif kind == frames.OUTCOMES and process.is_retiring:
+            self.retire(process)
+        elif kind == frames.OUTCOMES:
+            self.available.append(process)
+            self.dispatch()
+
+    def handle_exit(self, process: Process, reason: str) -> None:
+        self.available = [other for other in self.available if other is not process]
+        self._take_back(process)
+        super().handle_exit(process, reason)
+
+    async def send_progress(self, attempt: Attempt) -> None:
+        # The link carries one request at a time, and several processes may die at once.
+        async with self._progress_lock:
+            lease, _, fields = attempt.executor.page.read_progress().partition(b" ") if attempt.executor else (b"", b"", b"")
+            if lease == attempt.lease.encode() and fields != attempt.sent_progress:
+                attempt.sent_progress = fields
+                with contextlib.suppress(Refused, Unavailable):
+                    await self._progress_link.post(f"/api/leases/{attempt.lease}/progress", fields, 5, json.loads)
+
+    def _finish_all(self, outcomes: collections.abc.Iterable[frames.TimedOutcome]) -> None:
+        """An outcome may arrive twice: through the shared page, and in a frame."""
+        for outcome, seconds in outcomes:
+            if attempt := self.attempts.get(outcome.lease):
+                # Fixed steps, so that one descheduled run barely moves the estimate.
+                estimate = self._durations.get(attempt.task["task_type"], seconds)
+                self._durations[attempt.task["task_type"]] = estimate * (1.2 if seconds > estimate else 0.8)
+                self.finish(outcome)
+
+    def _take_back(self, process: Process) -> None:
+        """Gives the tasks of its batch that have not started to other processes."""
+        batch = sorted(self.attempts_of(process), key=lambda attempt: attempt.job_number)
+        if len(batch) > 1:
+            self._finish_all(process.page.read_outcomes(batch[0].job_number))
+            batch = [attempt for attempt in batch if attempt.lease in self.attempts]
+        if count := process.claims.take(len(batch)):
+            process.job_count -= count
+            self.waiting[:0] = batch[-count:]
+            for attempt in batch[-count:]:
+                attempt.executor = None
+                if attempt.stop_reason:
+                    if process.page.stop_reason(attempt.job_number):
+                        # The next job gets this number.
+                        process.page.request_stop(0, "")
+                    self.finish(Outcome.released(attempt.lease))
+            self.dispatch()
+
+
+class AsyncSession(ProcessSession):
+    """All slots are in one process. When that is replaced, its successor starts at once, and it finishes its tasks meanwhile."""
+
+    role = ASYNC
+
+    def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
+        super().__init__(config, nodes, table, on_import_failure)
+        #: The process that should be replaced as soon as fewer are retiring.
+        self._worn: Process | None = None
+
+    @property
+    def capacity(self) -> int:
+        return self.config.slots - len(self.attempts) if self._can_launch else 0
+
+    @property
+    def _can_launch(self) -> bool:
+        """A chunk function has one call at a time."""
+        return bool(self.available) and (self.config.chunk_seconds is None or len(self.attempts) == len(self.waiting))
+
+    def missing_processes(self) -> int:
+        return int(all(process.is_retiring for process in self.processes))
+
+    def launch(self, attempts: list[Attempt]) -> int:
+        if not self._can_launch:
+            return 0
+        process, limit = self.available[0], self.table.settings.max_tasks
+        if self.config.chunk_seconds is None and limit > process.job_count:
+            attempts = attempts[:limit - process.job_count]
+        process.job_count += len(attempts)
+        self._send_jobs(process, attempts)
+        if 0 < limit <= process.job_count:
+            self._replace(process)
+        return len(attempts)
+
+    def interrupt(self, attempt: Attempt) -> None:
+        attempt.executor.was_interrupted = True
+        attempt.executor.channel.send(frames.STOP, json.dumps({"lease": attempt.lease, "reason": attempt.stop_reason}).encode())
+        # A cancelled function may leave a shared connection in the middle of a request, and a thread may not stop at all.
+        self._replace(attempt.executor)
+
+    def handle_outcomes(self, process: Process, kind: bytes, outcomes: collections.abc.Iterable[frames.TimedOutcome]) -> None:
+        for outcome, _ in outcomes:
+            self.finish(outcome)
+        if kind == frames.LAST_OUTCOMES:
+            self._replace(process)
+        if process.is_retiring:
+            self.retire(process)
+        self.dispatch()
+
+    def handle_exit(self, process: Process, reason: str) -> None:
+        super().handle_exit(process, reason)
+        if self._worn in self.processes and self._worn:
+            self._replace(self._worn)
+
+    def _replace(self, process: Process) -> None:
+        if process.is_retiring:
+            return
+        if sum(other.is_retiring and other.channel.is_open for other in self.processes) >= _MAX_RETIRING_ASYNC:
+            self._worn = process
+            return
+        self.retire(process)
+        self.start_missing_processes()

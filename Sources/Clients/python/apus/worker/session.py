@@ -1,0 +1,352 @@
+"""The lease state machine of both workers."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import collections
+import contextlib
+import dataclasses
+import math
+import os
+import socket
+import time
+import typing
+
+from apus.encoding import to_json
+from apus.errors import Refused, Unavailable
+from apus.logs import log
+from apus.transport.http import quote_header
+from apus.transport.link import Abandoned, Link
+from apus.transport.nodes import NodeList
+from apus.version import __version__
+from apus.worker.failure_log import FailedAttempt
+from apus.worker.job import timeout_error
+from apus.worker.outcomes import Outcome
+from apus.worker.reporter import Backoff, Reporter
+from apus.worker.responses import LeaseResponse
+
+#: How long the next lease request waits for attempts that just started. Most end at once, and their outcomes then go with that request.
+LINGER_SECONDS = 0.002
+
+
+@dataclasses.dataclass(frozen=True)
+class SessionConfig:
+    #: The worker's name in the cluster.
+    name: str
+    task_types: list[str]
+    queues: list[str]
+    #: The most tasks held at once. For a chunk function, the size of a chunk.
+    slots: int
+    lease_seconds: float
+    app: str
+    #: How long a chunk waits for more tasks. None: each task runs alone.
+    chunk_seconds: float | None
+
+
+@dataclasses.dataclass(eq=False)
+class Attempt:
+    lease: str
+    task: dict[str, typing.Any]
+    #: The lease and its task as JSON.
+    text: str
+    deadline: float
+    #: What runs it: a job or a process. None while it is waiting.
+    executor: typing.Any = None
+    #: Why its result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`.
+    stop_reason: str = ""
+    #: The cluster no longer counts the lease as held.
+    is_lost: bool = False
+    #: For how many ticks its function has kept running after it should have stopped.
+    overdue_ticks: int = 0
+    #: For a child that runs one job at a time: which of its jobs this is, and the progress that was last sent.
+    job_number: int = 0
+    sent_progress: bytes = b""
+
+    @property
+    def name(self) -> str:
+        return f"the handler of {self.task['task_type']!r} (task {self.task['id']})"
+
+
+class LeaseSession(abc.ABC):
+    """One worker as the cluster sees it: requests tasks, keeps their leases, and reports outcomes. Subclasses run the functions.
+
+    A lease is *waiting* (for a process, or for its chunk to fill), then *running*, then *finished*, until a node acknowledges its outcome.
+    Every request lists the leases in these states that are not lost; the cluster gives any other to another worker.
+
+    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, and no task is twice in one chunk.
+    All methods run on one event loop.
+    """
+
+    def __init__(self, config: SessionConfig, nodes: NodeList) -> None:
+        self.config = config
+        self.nodes = nodes
+        #: Waiting and running, by lease.
+        self.attempts: dict[str, Attempt] = {}
+        self.waiting: list[Attempt] = []
+        self.stuck_count = 0
+        self.link = Link(nodes, self._headers())
+        self.reporter = Reporter(nodes)
+        self.is_draining = False
+        self.last_response_at = -math.inf
+        #: Why the last request failed.
+        self.last_error = ""
+        #: By task type and kind of outcome.
+        self.outcome_counts: collections.Counter[tuple[str, str]] = collections.Counter()
+        #: The leases of the last response that have not finished.
+        self._newest: set[str] = set()
+        self._wakeup = asyncio.Event()
+        self._is_polling_without_capacity = False
+        self._chunk_timer: asyncio.TimerHandle | None = None
+        self._chunk_due = math.inf
+
+    @property
+    @abc.abstractmethod
+    def capacity(self) -> int:
+        """How many more tasks it can accept now."""
+
+    @abc.abstractmethod
+    def launch(self, attempts: list[Attempt]) -> int:
+        """Starts a prefix of the attempts, or all as one chunk, and sets their `executor`. Returns how many, or 0 if none can start now."""
+
+    @abc.abstractmethod
+    def interrupt(self, attempt: Attempt) -> None:
+        """Stops the function that runs the attempt."""
+
+    def rebalance(self, attempts: list[Attempt]) -> None:  # noqa: B027
+        """Called with the attempts of the last response that did not finish at once."""
+
+    def log_failure(self, failure: FailedAttempt) -> None:
+        """For a failure that no job has logged."""
+        failure.write()
+
+    # Requests
+
+    async def run(self) -> None:
+        """Returns once the session is drained. Raises `Refused` if the cluster rejects the worker."""
+        tasks = [asyncio.create_task(self._poll()), asyncio.create_task(self.reporter.run())]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            done.pop().result()
+        finally:
+            self.reporter.is_closed = True
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    async def _poll(self) -> None:
+        backoff = Backoff()
+        while not self.reporter.is_closed and (self.attempts or not self.is_draining):
+            await self._linger()
+            if not (self.capacity > 0 or self.attempts or self.reporter.leases):
+                # A request for no tasks without any lease would deregister the worker.
+                await self._sleep(1)
+            elif await self._request_leases():
+                backoff.reset()
+            else:
+                await self._sleep(backoff.next_delay())
+        await self.reporter.flush()
+
+    async def _request_leases(self) -> bool:
+        """Returns False if no node responded."""
+        outcomes = self.reporter.take_batch()
+        capacity = 0 if self.is_draining else max(0, self.capacity)
+        wait = 0 if self.last_response_at < 0 else 1 if outcomes or self.is_draining else 20 if capacity else 5
+        holding = [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
+        body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
+        if outcomes:
+            body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
+        self.reporter.hold(time.monotonic())
+        self._is_polling_without_capacity = not capacity and not self.is_draining
+        try:
+            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
+        except Refused as error:
+            if not outcomes:
+                raise
+            self.reporter.handle_rejection(outcomes, error)
+            return True
+        except (Abandoned, Unavailable, asyncio.CancelledError) as error:
+            self.reporter.requeue(outcomes)
+            if isinstance(error, asyncio.CancelledError):
+                raise
+            if isinstance(error, Unavailable):
+                self._handle_unavailable(error)
+            return isinstance(error, Abandoned)
+        finally:
+            self._is_polling_without_capacity = False
+        self._handle_response(response, outcomes)
+        return True
+
+    def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
+        config = self.config
+        return to_json({
+            "worker": config.name, "task_types": config.task_types, "queues": config.queues, "lease_seconds": config.lease_seconds,
+            "max": most, "holding": holding, "wait": wait})
+
+    def _headers(self) -> dict[str, str]:
+        app = f", app={quote_header(self.config.app)}" if self.config.app else ""
+        about = f"host={quote_header(socket.gethostname())}, pid={os.getpid()}, slots={self.config.slots}, stuck={self.stuck_count}{app}"
+        return {"Apus-Worker": f"{about}, library={quote_header(f'python {__version__}')}"}
+
+    def _handle_unavailable(self, error: Unavailable) -> None:
+        self.reporter.hold(-math.inf)
+        self.last_error = str(error)
+        if not self.is_draining and not self.nodes.are_missed:
+            self.nodes.are_missed = True
+            log.warning("the lease request failed, retrying%s: %s", " at another node" if len(self.nodes.addresses) > 1 else "", error)
+
+    def _handle_response(self, response: LeaseResponse, outcomes: list[Outcome]) -> None:
+        if self.nodes.are_missed:
+            self.nodes.are_missed = False
+            log.info("connected to the cluster again")
+        self.last_response_at, self.last_error = time.monotonic(), ""
+        self.reporter.hold(math.inf)
+        self.reporter.handle_verdicts(outcomes, response.verdicts)
+        for stopped in response.stop:
+            if attempt := self.attempts.get(stopped["lease"]):
+                self.stop(attempt, stopped["reason"])
+        for leased, text in response.leases:
+            self._accept(Attempt(leased["lease"], leased["task"], text, self.last_response_at + leased["task"]["timeout"]))
+        self.dispatch()
+
+    async def _linger(self) -> None:
+        if self._newest:
+            await self._sleep(LINGER_SECONDS)
+            self.rebalance([self.attempts[lease] for lease in self._newest])
+            self._newest.clear()
+
+    async def _sleep(self, seconds: float) -> None:
+        self._wakeup.clear()
+        timer = asyncio.get_running_loop().call_later(seconds, self._wakeup.set)
+        await self._wakeup.wait()
+        timer.cancel()
+
+    # Attempts
+
+    def _accept(self, attempt: Attempt) -> None:
+        if self.config.chunk_seconds is not None:
+            # The notice that an earlier lease of this task is lost may not have arrived yet.
+            for earlier in [other for other in self.waiting if other.task["id"] == attempt.task["id"]]:
+                self.stop(earlier, "lost")
+            # Half of a task's timeout is left for the function.
+            self._chunk_due = min(self._chunk_due, time.monotonic() + min(self.config.chunk_seconds, attempt.task["timeout"] / 2))
+        self.attempts[attempt.lease] = attempt
+        self.waiting.append(attempt)
+        self._newest.add(attempt.lease)
+
+    def dispatch(self) -> None:
+        """Starts the waiting attempts that can start."""
+        if self._chunk_timer:
+            self._chunk_timer.cancel()
+        is_chunked = self.config.chunk_seconds is not None
+        while self.waiting:
+            if is_chunked and len(self.waiting) < self.config.slots and not self.is_draining and (delay := self._chunk_due - time.monotonic()) > 0:
+                self._chunk_timer = asyncio.get_running_loop().call_later(delay, self.dispatch)
+                return
+            if not (count := self.launch(self.waiting[:self.config.slots] if is_chunked else self.waiting)):
+                return
+            del self.waiting[:count]
+        self._chunk_due = math.inf
+
+    def handle_new_capacity(self) -> None:
+        """For capacity that a node cannot infer from an outcome, such as a new process. A waiting request is replaced to offer it."""
+        self.dispatch()
+        if self._is_polling_without_capacity and self.capacity > 0:
+            self.link.abandon()
+        elif not self.attempts and not self.last_error:
+            self._wakeup.set()
+
+    def stop(self, attempt: Attempt, reason: str) -> None:
+        """The attempt's result is no longer needed. A chunk runs on until that is true of all its tasks."""
+        attempt.is_lost = attempt.is_lost or reason in ("timeout", "lost")
+        if attempt.stop_reason:
+            return
+        attempt.stop_reason = reason
+        if attempt.executor is None:
+            self.finish(Outcome.released(attempt.lease))
+        elif not self.is_needed(attempt):
+            self.interrupt(attempt)
+
+    def is_needed(self, attempt: Attempt) -> bool:
+        """Whether the call that runs the attempt still has a task that is not stopped."""
+        if self.config.chunk_seconds is None:
+            return not attempt.stop_reason
+        return any(not other.stop_reason for other in self.attempts.values() if other.executor is attempt.executor)
+
+    def stop_timed_out(self) -> None:
+        """The cluster also reports timeouts, but it may be unreachable."""
+        now = time.monotonic()
+        for attempt in [attempt for attempt in self.attempts.values() if now > attempt.deadline]:
+            self.stop(attempt, "timeout")
+
+    def finish(self, outcome: Outcome) -> None:
+        """Only the first outcome of an attempt counts."""
+        attempt = self.attempts.pop(outcome.lease, None)
+        if attempt is None:
+            return
+        if attempt.executor is None:
+            self.waiting.remove(attempt)
+            self._chunk_due = self._chunk_due if self.waiting else math.inf
+        if outcome.kind == "release" and attempt.stop_reason == "timeout":
+            outcome = Outcome.failed(attempt.lease, error := timeout_error(attempt.task))
+            self.log_failure(FailedAttempt.of(attempt.task, error))
+        self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
+        self.reporter.add(outcome)
+        if attempt.lease in self._newest:
+            self._newest.remove(attempt.lease)
+            if not self._newest:
+                self._wakeup.set()
+        if self.is_draining and not self.attempts:
+            self._wake_request()
+
+    def reconfigure(self, config: SessionConfig) -> None:
+        """Applies the task types of reloaded code."""
+        self.config = config
+        self.link.set_headers(self._headers())
+
+    def set_stuck_count(self, count: int) -> None:
+        if count != self.stuck_count:
+            self.stuck_count = count
+            self.link.set_headers(self._headers())
+
+    # Shutdown
+
+    def drain(self) -> None:
+        """Takes no more tasks. Those in a response that is in transit go to other workers, since the next request does not list them."""
+        self.is_draining = True
+        self.dispatch()
+        self._wake_request()
+
+    def _wake_request(self) -> None:
+        self.link.abandon()
+        self._wakeup.set()
+
+    async def leave(self) -> None:
+        """After `run` has ended: releases all attempts, tries each node once with the remaining outcomes, and deregisters the worker."""
+        if self._chunk_timer:
+            self._chunk_timer.cancel()
+        if self.attempts:
+            log.warning("%d tasks did not finish before the worker stopped, and will run elsewhere", len(self.attempts))
+        for lease in list(self.attempts):
+            self.finish(Outcome.released(lease))
+        try:
+            tries = len(self.nodes.addresses)
+            while tries and (batch := self.reporter.take_batch()):
+                tries -= not await self.reporter.send(batch)
+            with contextlib.suppress(Refused, Unavailable):
+                await self.reporter.link.post("/api/leases", self._request_body(0, [], 0), 5, LeaseResponse.parse)
+        finally:
+            self.link.close()
+            self.reporter.link.close()
+
+
+async def close_sessions(running: dict[typing.Any, asyncio.Task[None]], timeout: float) -> None:
+    """Cancels the `run` task of each session, and lets the session leave the cluster."""
+
+    async def close(session: LeaseSession, task: asyncio.Task[None]) -> None:
+        task.cancel()
+        await asyncio.wait([task])
+        await session.leave()
+
+    if running:
+        await asyncio.wait([asyncio.create_task(close(session, task)) for session, task in running.items()], timeout=timeout)

@@ -1,0 +1,164 @@
+"""The lease sessions of the threaded worker, on an event loop of their own."""
+
+from __future__ import annotations
+
+import asyncio
+import collections.abc
+import concurrent.futures
+import contextlib
+import math
+import threading
+import time
+import typing
+
+from apus.logs import log
+from apus.transport.nodes import NodeList
+from apus.worker.job import Job, JobEnvironment
+from apus.worker.outcomes import Outcome
+from apus.worker.runner import Runner
+from apus.worker.session import Attempt, LeaseSession, SessionConfig, close_sessions
+from apus.worker.timing import EXIT_ALL_STUCK, FINAL_REQUEST_SECONDS, TICK_SECONDS
+
+#: How long a function may keep running after its attempt is over before it counts as stuck.
+_STUCK_THREAD_SECONDS = 10
+
+
+class ThreadSession(LeaseSession):
+    def __init__(self, config: SessionConfig, nodes: NodeList, runner: Runner, environment: JobEnvironment) -> None:
+        super().__init__(config, nodes)
+        self.runner = runner
+        self.environment = environment
+        self.loop = asyncio.get_running_loop()
+
+    @property
+    def capacity(self) -> int:
+        return self.config.slots - len(self.attempts)
+
+    def launch(self, attempts: list[Attempt]) -> int:
+        group = attempts[:1] if self.config.chunk_seconds is None else attempts
+        job = Job([{"lease": attempt.lease, "task": attempt.task} for attempt in group], self.environment)
+        for attempt in group:
+            attempt.executor = job
+        self.runner.start(job, self._complete_from_thread)
+        return len(group)
+
+    def interrupt(self, attempt: Attempt) -> None:
+        job: Job = attempt.executor
+        # An `async` function that takes a `Context` is expected to poll it, and is cancelled only once it is overdue.
+        takes_context = job.definition.has_payload and len(job.definition.signature.parameters) > 1
+        self.runner.stop(job, attempt.stop_reason, cancels=not takes_context)
+
+    def _complete_from_thread(self, outcomes: list[Outcome]) -> None:
+        # The loop is closed if the worker has stopped, and then it has released the lease.
+        with contextlib.suppress(RuntimeError):
+            self.loop.call_soon_threadsafe(self._complete, outcomes)
+
+    def _complete(self, outcomes: list[Outcome]) -> None:
+        was_lost = any(attempt.is_lost for outcome in outcomes if (attempt := self.attempts.get(outcome.lease)))
+        for outcome in outcomes:
+            self.finish(outcome)
+        if was_lost:
+            self.handle_new_capacity()
+
+    def tick(self) -> None:
+        """Finds the functions that keep running after their attempts."""
+        self.stop_timed_out()
+        limit, stuck = _STUCK_THREAD_SECONDS / TICK_SECONDS, 0
+        by_job: dict[Job, list[Attempt]] = {}
+        for attempt in self.attempts.values():
+            by_job.setdefault(attempt.executor, []).append(attempt)
+        for job, (first, *others) in by_job.items():
+            if not all(attempt.is_lost for attempt in (first, *others)):
+                continue
+            first.overdue_ticks += 1
+            if first.overdue_ticks == limit and self.runner.cancel(job):
+                log.warning("%s is still running %d s after its attempt ended, so it is cancelled", job.name, _STUCK_THREAD_SECONDS)
+            elif first.overdue_ticks == limit:
+                log.error("%s is still running %d s after its attempt ended, and keeps its slot\n%s",
+                          job.name, _STUCK_THREAD_SECONDS, self.runner.stack(job))
+            # A cancelled function has as long again to end.
+            if first.overdue_ticks >= (limit if job.thread else 2 * limit):
+                stuck += 1 + len(others)
+        self.set_stuck_count(stuck)
+
+
+class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
+    """Resolves host names. The default executor delays the exit, and stops working once the main thread has ended."""
+
+    def submit(  # type: ignore[override]
+        self, function: collections.abc.Callable[..., typing.Any], /, *arguments: typing.Any,
+    ) -> concurrent.futures.Future[typing.Any]:
+        future: concurrent.futures.Future[typing.Any] = concurrent.futures.Future()
+
+        def run() -> None:
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(function(*arguments))
+                except Exception as error:  # noqa: BLE001  The caller gets it.
+                    future.set_exception(error)
+
+        threading.Thread(target=run, name="apus-resolver", daemon=True).start()
+        return future
+
+
+class SessionThread(threading.Thread):
+    """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
+
+    def __init__(self, make_sessions: collections.abc.Callable[[], list[ThreadSession]], registered: threading.Event) -> None:
+        super().__init__(name="apus-leases", daemon=True)
+        self.make_sessions = make_sessions
+        #: Set once the cluster knows the types of all sessions.
+        self.registered = registered
+        self.stop_at = math.inf
+        #: Why it ended, unless it was told to.
+        self.error: BaseException | None = None
+        self.has_unfinished_jobs = False
+        self._wake: collections.abc.Callable[[], object] = lambda: None
+
+    def stop(self, deadline: float) -> None:
+        """From any thread, and from signal handlers."""
+        self.stop_at = min(self.stop_at, deadline)
+        with contextlib.suppress(RuntimeError):
+            self._wake()
+
+    def run(self) -> None:
+        try:
+            asyncio.run(self._serve())
+        except BaseException as error:  # noqa: BLE001  `Worker.run` raises it.
+            self.error = error
+
+    async def _serve(self) -> None:
+        loop, wakeup = asyncio.get_running_loop(), asyncio.Event()
+        loop.set_default_executor(_DaemonExecutor())
+        self._wake = lambda: loop.call_soon_threadsafe(wakeup.set)
+        running = {session: asyncio.create_task(session.run()) for session in self.make_sessions()}
+        for task in running.values():
+            task.add_done_callback(lambda _: wakeup.set())
+        try:
+            while self._supervise(running):
+                timer = loop.call_later(TICK_SECONDS if self.registered.is_set() else 0.01, wakeup.set)
+                await wakeup.wait()
+                wakeup.clear()
+                timer.cancel()
+        finally:
+            for session in running:
+                for attempt in list(session.attempts.values()):
+                    self.has_unfinished_jobs = True
+                    session.stop(attempt, "shutdown")
+            await close_sessions(running, FINAL_REQUEST_SECONDS)
+
+    def _supervise(self, running: dict[ThreadSession, asyncio.Task[None]]) -> bool:
+        """Returns whether to go on. Raises the error of a session that has failed."""
+        for session, task in running.items():
+            if task.done():
+                task.result()
+            if self.stop_at < math.inf and not session.is_draining:
+                session.drain()
+            if self.registered.is_set():
+                session.tick()
+        if all(session.last_response_at > -math.inf for session in running):
+            self.registered.set()
+        if self.stop_at == math.inf and all(session.stuck_count >= session.config.slots for session in running):
+            log.critical("every slot is held by a stuck handler: exiting, so that the worker can be restarted")
+            self.error = SystemExit(EXIT_ALL_STUCK)
+        return not self.error and time.monotonic() < self.stop_at and not all(task.done() for task in running.values())
