@@ -95,13 +95,13 @@ def test_each_failure_can_be_told(shop, node, name, type, message):
 
 
 @pytest.mark.parametrize("name, message", [
-    ("nan", "result[3].price is NaN, which JSON does not have"),
-    ("infinity", "result['a b'][0] is -Infinity, which JSON does not have"),
-    ("set", "result.tags is of type set, which JSON does not have"),
-    ("date", "result is of type date, which JSON does not have"),
-    ("surrogate", "result.file has half of a surrogate pair, which JSON does not have: 'caf\\udce9'"),
-    ("key", "result.rows has a key of type tuple, which JSON does not have: (1, 2)"),
-    ("bytes", "result[0] is of type bytes, which JSON does not have"),
+    ("nan", "result[3].price is NaN, which JSON cannot represent"),
+    ("infinity", "result['a b'][0] is -Infinity, which JSON cannot represent"),
+    ("set", "result.tags is of type set, which JSON cannot represent"),
+    ("date", "result is of type date, which JSON cannot represent"),
+    ("surrogate", "result.file has an unpaired surrogate, which JSON cannot represent: 'caf\\udce9'"),
+    ("key", "result.rows has a key of type tuple, which JSON cannot represent: (1, 2)"),
+    ("bytes", "result[0] is of type bytes, which JSON cannot represent"),
     ("itself", "result.a[0] contains itself"),
 ])
 def test_a_result_that_is_no_json_says_where(shop, node, name, message):
@@ -128,11 +128,11 @@ def test_a_submission_says_which_field_is_wrong(run):
         around.append(around)
         rows = [{"price": 1.5}] * 3 + [{"price": float("nan")}]
         for error, ask, message in [
-            (apus.Refused, lambda: client.submit("echo", {"rows": rows}), "payload.rows[3].price is NaN, which JSON does not have"),
-            (apus.Refused, lambda: client.submit("echo", {"file": "caf\\udce9"}), "payload.file has half of a surrogate pair"),
-            (apus.Refused, lambda: client.submit("echo", {"caf\\udce9": 1}), "has half of a surrogate pair"),
-            (apus.Refused, lambda: client.submit("echo", metadata={"file": "\\udce9"}), "metadata.file has half of a surrogate pair"),
-            (TypeError, lambda: client.submit("echo", datetime.date.today()), "payload is of type date, which JSON does not have"),
+            (apus.Refused, lambda: client.submit("echo", {"rows": rows}), "payload.rows[3].price is NaN, which JSON cannot represent"),
+            (apus.Refused, lambda: client.submit("echo", {"file": "caf\\udce9"}), "payload.file has an unpaired surrogate"),
+            (apus.Refused, lambda: client.submit("echo", {"caf\\udce9": 1}), "has an unpaired surrogate"),
+            (apus.Refused, lambda: client.submit("echo", metadata={"file": "\\udce9"}), "metadata.file has an unpaired surrogate"),
+            (TypeError, lambda: client.submit("echo", datetime.date.today()), "payload is of type date, which JSON cannot represent"),
             (TypeError, lambda: client.submit("echo", {"ids": {1}}), "payload.ids is of type set"),
             (apus.Refused, lambda: client.call("POST", "/api/tasks/batch", [{}, {"payload": float("inf")}]), "[1].payload is Infinity"),
             (ValueError, lambda: client.submit("echo", around), "payload[0] contains itself"),

@@ -11,11 +11,13 @@ Handler = collections.abc.Callable[..., typing.Any]
 H = typing.TypeVar("H", bound=Handler)
 A = typing.TypeVar("A")
 P = typing.ParamSpec("P")
-#: Of what a submission takes, and what it is a promise of.
+#: The parameters of `submit`. For chunks and raw payloads they differ from `P`, the parameters of the function.
 S = typing.ParamSpec("S")
+#: The result of a task.
 R = typing.TypeVar("R")
+#: What a direct call returns: a coroutine, if the function is `async`.
 C = typing.TypeVar("C")
 Duration = float | datetime.timedelta
-#: A function of the arguments of a call may stand for each option.
+#: An option that is computed from the arguments of each call.
 Computed = collections.abc.Callable[..., A]
 Async = collections.abc.Coroutine[typing.Any, typing.Any, A]

@@ -1,6 +1,6 @@
-"""Payloads, results and checkpoints that nodes keep without reading them: encrypted, compressed, or in another format.
+"""Client-side encoding of payloads, results and checkpoints, such as encryption or compression.
 
-An encoded value travels as `{"apus:encoded": BASE64}`. So any process can tell it from a plain one, and both kinds can wait side by side.
+An encoded value is sent as `{"apus:encoded": BASE64}`, so any process can recognize it, and plain and encoded tasks can share a queue.
 """
 
 from __future__ import annotations
@@ -27,38 +27,38 @@ def is_encoded(value: typing.Any) -> bool:
 
 
 class PlainCodec:
-    """Leaves values as they are, until `use_codec` puts another one in its place."""
+    """The default codec, which leaves values unchanged. `use_codec` replaces it."""
 
-    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
-        """A payload, result or checkpoint as nodes get it."""
+    def write(self, task_type: str, value: typing.Any, label: str) -> typing.Any:
+        """Encodes a payload, result or checkpoint. `label` names it in error messages."""
         return value
 
     def write_tasks(self, body: A, path: str = "/api/tasks") -> A:
-        """The same of all payloads in a request."""
+        """Encodes all payloads in a request body."""
         return body
 
     def read(self, value: typing.Any) -> typing.Any:
-        """Decodes what is encoded in a value, at any depth. What cannot be decoded stays."""
+        """Decodes encoded values at any depth. A value that cannot be decoded is left encoded."""
         return value
 
-    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
-        """Raises `Undecodable` if `read` has left something."""
-        # Payloads that have gathered are encoded one by one.
+    def require_decoded(self, value: typing.Any, label: str) -> typing.Any:
+        """Raises `Undecodable` if `read` has left a value encoded."""
+        # Merged payloads are encoded individually.
         if is_encoded(value) or isinstance(value, list) and any(map(is_encoded, value)):
-            raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
+            raise Undecodable(f"the {label} is encoded, and this process has no codec: call apus.use_codec")
         return value
 
-    def decoded(self, value: typing.Any, place: str) -> typing.Any:
-        return self.require_decoded(self.read(value), place)
+    def decoded(self, value: typing.Any, label: str) -> typing.Any:
+        return self.require_decoded(self.read(value), label)
 
     def decode_context(self, context: Context) -> None:
-        """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
+        """Decodes the checkpoint and the results of other tasks. Those may use another codec, which is an error only if they are read."""
         object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
         object.__setattr__(context, "parents", self.read(context.parents))
         object.__setattr__(context, "awaited", self.read(context.awaited))
 
     def redact(self, reason: object) -> str:
-        """What nodes may hear of a reason that quotes a value."""
+        """The text to report to nodes for an error message that may quote a value."""
         return f"{reason}"
 
 
@@ -70,34 +70,34 @@ def current_codec() -> PlainCodec:
 
 
 _Transform = collections.abc.Callable[[bytes], bytes]
-#: Routes whose bodies have tasks. Those of subscriptions are left out: a node fills in their payloads.
+#: Routes whose bodies contain tasks. Subscriptions are not listed, because nodes fill in their payloads.
 _ROUTES_WITH_TASKS = ("/api/tasks", "/api/workflows", "/api/schedules")
-#: Members of schedules, workflows and steps that have tasks.
+#: Members of schedules, workflows and steps that contain tasks.
 _MEMBERS_WITH_TASKS = ("task", "tasks", "chain", "gather", "compensate", "on_success", "on_failure", "always")
-#: The type of tasks that clients complete, and of signals. No node reads their values.
+#: The type of signals and of tasks that clients complete. Nodes do not read their values.
 _WAIT_TYPE = "apus.wait"
 
 
 def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.Iterable[str] = ("*",)) -> None:
-    """Has all clients and workers of this process encode what tasks carry: `apus.use_codec(zlib.compress, zlib.decompress)`.
+    """Makes all clients and workers in this process encode task data: `apus.use_codec(zlib.compress, zlib.decompress)`.
 
-    - `encode`: gets JSON as bytes, and returns any bytes. `decode` does the opposite.
-    - `types`: whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Types that nodes run never are.
-      "apus.wait" stands for the values of `complete` and `signal`. Values of any type are decoded.
+    - `encode`: takes JSON as bytes, and returns any bytes. `decode` reverses it.
+    - `types`: the task types whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Built-in types are
+      never encoded. "apus.wait" stands for the values of `complete` and `signal`. Decoding applies to all types.
     """
     if not callable(encode) or not callable(decode):
         raise TypeError("use_codec takes two functions from bytes to bytes, such as zlib.compress and zlib.decompress")
     codec = Codec(encode, decode, (types,) if isinstance(types, str) else tuple(types))
-    # A pair that does not fit would make tasks that nobody can run.
+    # A mismatched pair would create tasks that no worker can run.
     sample = b'{"apus":"sample"}'
-    if (back := decode(codec.encoded(sample))) != sample:
-        raise ValueError(f"decode must undo encode: {sample!r} came back as {back!r:.80}")
+    if (decoded := decode(codec.encoded(sample))) != sample:
+        raise ValueError(f"decode must undo encode: {sample!r} came back as {decoded!r:.80}")
     global _installed_codec  # noqa: PLW0603
     _installed_codec = codec
 
 
 class _Undecoded(dict[str, str]):
-    """An encoded value that `decode` has refused. A list of tasks may have it, a handler never gets it."""
+    """An encoded value for which `decode` raised. It can appear in a task listing, but is never passed to a task function."""
 
     reason: str
 
@@ -119,12 +119,12 @@ class Codec(PlainCodec):
             return False
         return any(task_type == pattern or fnmatch.fnmatchcase(task_type, pattern) for pattern in self.types)
 
-    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+    def write(self, task_type: str, value: typing.Any, label: str) -> typing.Any:
         if task_type == "apus.workflow":
             return self.write_tasks(value)
         if value is None or not self.covers(task_type):
             return value
-        return {ENCODED_MEMBER: base64.b64encode(self.encoded(to_json(value, place))).decode()}
+        return {ENCODED_MEMBER: base64.b64encode(self.encoded(to_json(value, label))).decode()}
 
     def write_tasks(self, body: typing.Any, path: str = _ROUTES_WITH_TASKS[0]) -> typing.Any:
         path = path.partition("?")[0]
@@ -140,7 +140,7 @@ class Codec(PlainCodec):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):
             return body
-        # Nodes know these fields under several names.
+        # Nodes accept several names for these fields.
         task_type = body.get("task_type") or body.get("type") or body.get("name") or ""
         unique = body.get("unique")
         key = unique.get("key") if isinstance(unique, dict) else unique
@@ -153,23 +153,23 @@ class Codec(PlainCodec):
     def read(self, value: typing.Any) -> typing.Any:
         if is_encoded(value):
             try:
-                # What comes out is the user's own, and is not searched again.
+                # The decoded value is user data, so it is not searched for further encoded values.
                 return json.loads(self.decode(base64.b64decode(value[ENCODED_MEMBER], validate=True)))
-            except Exception as error:  # noqa: BLE001  `whole` raises it. Its text might quote what is secret.
-                unread = _Undecoded(value)
-                unread.reason = type(error).__name__
-                return unread
+            except Exception as error:  # noqa: BLE001  `require_decoded` reports only its type, since the message might quote a secret.
+                undecoded = _Undecoded(value)
+                undecoded.reason = type(error).__name__
+                return undecoded
         if isinstance(value, dict):
             return {name: self.read(inner) for name, inner in value.items()}
         return [self.read(inner) for inner in value] if isinstance(value, list) else value
 
-    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
+    def require_decoded(self, value: typing.Any, label: str) -> typing.Any:
         if isinstance(value, _Undecoded):
-            raise Undecodable(f"the {place} cannot be decoded ({value.reason}): another codec or key has encoded it")
+            raise Undecodable(f"the {label} cannot be decoded ({value.reason}): another codec or key has encoded it")
         for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-            self.require_decoded(inner, place)
+            self.require_decoded(inner, label)
         return value
 
     def redact(self, reason: object) -> str:
         log.warning("%s", reason)
-        return "a value does not fit; the log of the worker says which, since a codec hides values from nodes"
+        return "a value does not match its annotation; see the worker's log, because a codec hides values from nodes"

@@ -2,36 +2,38 @@
 
 from __future__ import annotations
 
-#: A request has room for so much, and for what stands around it.
+#: The size limit of a request, minus space for the JSON around the result.
 MAX_RESULT_BYTES = (16 << 20) - 1024
 MAX_CHECKPOINT_BYTES = 4 << 10
 MAX_SIGNAL_NAME_BYTES = 200
 MAX_AWAITED = 100
 MAX_WAIT_SECONDS = 31_536_000
 MAX_FILE_BYTES = 12_000_000
-#: For how long a file may be on its way, beyond the time of any request.
+#: Added to the request timeout for the upload or download of a file.
 FILE_TRANSFER_SECONDS = 60
-#: Of the name of a worker, and of the type of a failure.
+#: For the names of workers, schedules, task types and failure types.
 MAX_NAME_BYTES = 63
-#: Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
+#: Nodes keep 4096 bytes of an error message. Earlier versions keep the end of a longer one, which loses the cause.
 MAX_ERROR_BYTES = 4095
 MAX_RETRY_AFTER_SECONDS = 86_400
 MAX_JSON_DEPTH = 128
-#: One request brings less than a node reads, so that one large result does not hold up the others.
+#: Batches stay below the limits of a node, so that one large result does not delay the others.
 MAX_BATCH_OUTCOMES = 100
 MAX_BATCH_BYTES = 4 << 20
-#: For how long a key is kept that this library has made. It serves to repeat a request, and nodes have room for a million.
+#: The lifetime of a generated idempotency key. It only has to cover the retries of one request, and nodes have capacity for a million keys.
 GENERATED_KEY_SECONDS = 600
 MAX_KEY_SECONDS = 31_536_000
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
-#: Types of tasks that nodes run themselves, so that a worker may never get them. `exec` is of nodes with programs.
+#: Task types that nodes run themselves, so a worker might never receive them. `exec` exists only on nodes that are configured with programs.
 BUILTIN_TASK_TYPES = frozenset({
     "data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
-#: The member of a payload that has arguments which are as their defaults.
+#: The payload member that holds the arguments which equal their defaults.
 DEFAULTS_MEMBER = "apus:defaults"
-#: The member of a step's payload that says which arguments are results of other steps.
+#: The member of a serialized pydantic model that lists the fields which are not in `model_fields_set`.
+UNSET_MEMBER = "apus:unset"
+#: The member of a step's payload that lists which arguments are results of other steps.
 RESULTS_MEMBER = "apus:results"
 #: The only member of a value that a codec has encoded.
 ENCODED_MEMBER = "apus:encoded"
-#: The end of the type of a problem.
+#: The suffix of the problem type for an idempotency key that belongs to another request.
 KEY_CONFLICT = "#key-conflict"
