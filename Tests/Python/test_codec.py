@@ -63,7 +63,7 @@ SHOP = """
         gathered = next(task["id"] for task in flow["tasks"] if client.task(task["id"])["task_type"] == "gather")
         assert client.result(gathered)["parents"][0]["result"] == ["sesame", [["sesame", []]]]
         client.call("PUT", "/api/schedules/pay", {"interval": 3600, "task": step})
-        assert client.task(client.submit("pay.charge", {"card": ["sesame"]}), wait=30)["error"]["type"] == "invalid_payload"
+        assert client.task(client.submit("pay.charge", {"card": ["sesame"]}, max_retries=0), wait=30)["error"]["type"] == "invalid_payload"
         print("last", client.submit("open", "everybody reads this"))
     """
 

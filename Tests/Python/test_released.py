@@ -56,7 +56,7 @@ def test_the_functions_of_a_module_as_a_program(run, pair):
     task = node.submit("total", {"items": [{"name": "a", "price": 2}, {"name": "b"}]})
     assert node.ended(task)["result"] == 3
     assert node.ended(node.submit("nothing", queue="released"))["result"] is None
-    wrong = node.ended(node.submit("total", {"items": [{"price": 2}]}))["error"]
+    wrong = node.ended(node.submit("total", {"items": [{"price": 2}]}, max_retries=0))["error"]
     assert wrong["type"] == "invalid_payload" and "payload.items[0].name is missing" in wrong["message"]
     program.process.send_signal(signal.SIGTERM)
     assert program.code() == 0 and "work has returned" in program.output, program.output

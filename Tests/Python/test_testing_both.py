@@ -170,7 +170,7 @@ def test_what_cannot_succeed_ends(cluster):
     assert (told["status"], told["attempt"], told["error"]["type"], told["error"]["retryable"]) == ("failed", 1, "KeyError", False)
     told = ended(cluster, cluster.client.submit("both_note", {"nan": 1}))
     assert (told["attempt"], told["error"]["type"]) == (1, "result_not_json")
-    told = ended(cluster, cluster.client.submit("both_resize", {"width": "wide"}))
+    told = ended(cluster, cluster.client.submit("both_resize", "wide"))
     assert told["error"]["type"] == "invalid_payload" and told["attempt"] == 1
     used_up = ended(cluster, cluster.client.submit("fail", {"retry_after": 0.01}, max_retries=2))
     assert (used_up["status"], used_up["attempt"]) == ("failed", 3)

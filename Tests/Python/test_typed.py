@@ -159,14 +159,14 @@ def test_what_other_languages_send(kind: typing.Any, payload: typing.Any, value:
 
 @pytest.mark.parametrize("kind, value, message", [
     (int, "wide", "f(value): must be int, got 'wide'"), (int, True, "f(value): must be int, got True"),
-    (float, math.nan, "f(value) is NaN, which JSON does not have"), (list[float], [1.0, math.inf], "f(value)[1] is Infinity"),
+    (float, math.nan, "f(value) is NaN, which JSON cannot represent"), (list[float], [1.0, math.inf], "f(value)[1] is Infinity"),
     (dict[str, Size], {"a b": Size(1, "x")}, "f(value).a b.height: must be int, got 'x'"),
     (Size | None, Size("x"), "f(value).width: must be int, got 'x'"), (Size | None, 3, "f(value): must be None or Size, got 3"),
     (datetime.date, datetime.datetime.now(UTC), "f(value): must be date, got datetime.datetime("),
-    (pathlib.Path, "a.png", "f(value): must be Path, got 'a.png'"), (pathlib.Path, pathlib.Path("\udce9"), "f(value) has half of a surrogate pair"),
+    (pathlib.Path, "a.png", "f(value): must be Path, got 'a.png'"), (pathlib.Path, pathlib.Path("\udce9"), "f(value) has an unpaired surrogate"),
     (Address, {"since": datetime.date.today()}, "f(value).street is missing"), (Address, {"street": "a", "no": 1}, "f(value) has no field 'no'"),
     (tuple[int, int], (1, 2, 3), "f(value): must have 2 elements, got 3"), (typing.Literal["a", 1], "b", "f(value): must be 'a' or 1, got 'b'"),
-    (typing.Any, {1}, "f(value) is of type set, which JSON does not have"),
+    (typing.Any, {1}, "f(value) is of type set, which JSON cannot represent"),
     pytest.param(Marked, {}, "f(value).street is missing", marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="it has no `Required`")),
 ])
 def test_an_error_names_the_field(kind: typing.Any, value: typing.Any, message: str) -> None:
@@ -181,13 +181,13 @@ def test_an_error_names_the_field(kind: typing.Any, value: typing.Any, message: 
 
 
 @pytest.mark.parametrize("kind, message", [
-    (apus.Client, "f(value): values of type Client cannot travel: a dataclass of what JSON has can"),
-    (list[socket.socket], "f(value)[...]: values of type socket cannot travel"),
-    (apus.Context, "f(value): values of type Context cannot travel: use `apus.current` in its place"),
-    (str | pathlib.Path, "f(value): JSON cannot tell str from Path: name one of them"),
-    (datetime.date | datetime.datetime, "f(value): JSON cannot tell date from datetime"),
-    (float | datetime.timedelta, "f(value): JSON cannot tell"), (set[int] | list[int], "f(value): JSON cannot tell set from list"),
-    (dict[tuple[int, int], str], "f(value): keys of JSON are texts"),
+    (apus.Client, "f(value): values of type Client cannot be serialized: pass an id, or a dataclass"),
+    (list[socket.socket], "f(value)[...]: values of type socket cannot be serialized"),
+    (apus.Context, "f(value): values of type Context cannot be serialized: use `apus.current` instead"),
+    (str | pathlib.Path, "f(value): JSON cannot distinguish str from Path: annotate only one of them"),
+    (datetime.date | datetime.datetime, "f(value): JSON cannot distinguish date from datetime"),
+    (float | datetime.timedelta, "f(value): JSON cannot distinguish"), (set[int] | list[int], "f(value): JSON cannot distinguish set from list"),
+    (dict[tuple[int, int], str], "f(value): tuple cannot be the key of a JSON object"),
 ])
 def test_what_cannot_travel_is_refused_at_the_import(kind: typing.Any, message: str) -> None:
     def f(value: typing.Any) -> None:
@@ -230,7 +230,7 @@ def test_each_form_of_the_decorator() -> None:
         (lambda: resize.call("a", wide=1), "resize(): got an unexpected keyword"),
         (lambda: resize.with_options(prioriti=1), "there is no option 'prioriti', did you mean 'priority'?"),
         (lambda: worker.task(timout=1)(passed), "there is no option 'timout', did you mean 'timeout'?"),
-        (lambda: worker.task(lambda: 1), "has no name of its own: name the type of its tasks"), (lambda: worker.task(7), "is a text"),
+        (lambda: worker.task(lambda: 1), "has no name: set the task type"), (lambda: worker.task(7), "must be a string"),
         (lambda: worker.task(schedule=apus.every(60))(passed_as_json), "passed_as_json(kind): needs a default"),
     ]:
         with pytest.raises(TypeError) as raised:
@@ -259,7 +259,7 @@ class Positive:
 
 
 def test_what_a_class_refuses_by_itself() -> None:
-    """An argument that it refuses never fits. The first form takes such an error for one of the function, which is tried again."""
+    """A typed function reports an invalid payload. For a raw payload, the error counts as one of the function."""
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task
@@ -316,5 +316,5 @@ def test_options_of_one_need_no_tuple():
         """Does nothing."""
 
     assert set(worker.handlers) == {"resize", "scale"} and worker.definitions["scale"].final == (LookupError,)
-    with pytest.raises(TypeError, match="final has exceptions that no retry can help"):
+    with pytest.raises(TypeError, match="final must list exception classes"):
         worker.task(final=["LookupError"])(test_options_of_one_need_no_tuple)

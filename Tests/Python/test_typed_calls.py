@@ -152,7 +152,7 @@ def test_a_chunk_of_tasks_is_one_call(run, node):
     """, beside=True)
     node.submit("alone")
     first = node.submit("insert", 0)
-    tasks = [first, *(node.submit("insert", number) for number in range(1, 120)), node.submit("insert", "x")]
+    tasks = [first, *(node.submit("insert", number) for number in range(1, 120)), node.submit("insert", "x", max_retries=0)]
     ended = [node.ended(task) for task in tasks]
     assert [task["result"] for task in ended[:120:2]] == list(range(0, 1200, 20))
     assert {task["error"]["message"] for task in ended[1:120:2]} == {"it is odd"}

@@ -1,4 +1,4 @@
-"""Functions that get many tasks at once."""
+"""Task functions that receive many tasks in one call."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ from apus.serialization import Serializer, SerializerFactory
 
 
 class ChunkDefinition(Definition):
-    """A function that gets a list of payloads, and returns a list of as many results. An exception in it is how one of the tasks has failed."""
+    """A function that takes a list of payloads and returns one result for each. An exception in that list fails the corresponding task."""
 
     @functools.cached_property
     def parameters(self) -> dict[str, Serializer]:
-        """How an element of its list travels."""
+        """The serializer of one element of the list parameter."""
         names = list(self.signature.parameters)
         if len(names) != 1:
             raise TypeError(f"{self.name}: a function that gets a chunk of tasks has one parameter, which is a list")
-        place = f"{self.name}({names[0]})"
-        return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), place), place)}
+        path = f"{self.name}({names[0]})"
+        return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), path), path)}
 
     @functools.cached_property
     def result(self) -> Serializer:
-        """How an element of what it returns travels."""
-        place, kind = f"the result of {self.name}", self.hints.get("return", typing.Any)
-        return SerializerFactory().of(kind if kind is type(None) else _element_type(kind, place), place)
+        """The serializer of one element of the returned list."""
+        path, kind = f"the result of {self.name}", self.hints.get("return", typing.Any)
+        return SerializerFactory(is_result=True).of(kind if kind is type(None) else _element_type(kind, path), path)
 
     def check(self) -> None:
         if not 1 <= (self.chunk or 0) <= 1000:
@@ -44,39 +44,39 @@ class ChunkDefinition(Definition):
     ]:
         (name,) = self.parameters
         rows: list[typing.Any] = []
-        results: list[typing.Any] = []
+        errors: list[Failure | None] = []
         for payload in payloads:
             try:
-                rows.append(self._back(name, current_codec().decoded(payload, "payload"), f"{self.name}({name})"))
-                results.append(None)
+                rows.append(self._load_argument(name, current_codec().decoded(payload, "payload"), f"{self.name}({name})"))
+                errors.append(None)
             except Failure as error:
-                results.append(error)
+                errors.append(error)
         if not rows:
-            # One failure ends them all. None is to fail for good that another worker can decode.
-            raise max(results, key=operator.attrgetter("retryable"))
+            # The function is not called, so all tasks report the first error, and are retried.
+            raise next(filter(None, errors))
 
-        def told(given: typing.Any) -> list[typing.Any]:
-            if given is not None and (not isinstance(given, (list, tuple)) or len(given) != len(rows)):
-                raise permanent_failure(f"the result must be a list of {len(rows)}, as many as the function got, got {given!a:.80}", "invalid_result")
-            left = iter(given or [None] * len(rows))
-            return [result or self._told_of_one(next(left)) for result in results]
+        def write_results(results: typing.Any) -> list[typing.Any]:
+            if results is not None and (not isinstance(results, (list, tuple)) or len(results) != len(rows)):
+                raise permanent_failure(f"the result must be a list of {len(rows)}, one for each task, got {results!a:.80}", "invalid_result")
+            remaining = iter(results or [None] * len(rows))
+            return [error or self._write_one_result(next(remaining)) for error in errors]
 
-        return [rows], {}, told
+        return [rows], {}, write_results
 
-    def _told_of_one(self, result: typing.Any) -> typing.Any:
+    def _write_one_result(self, result: typing.Any) -> typing.Any:
         try:
-            return result if isinstance(result, BaseException) else self._told(result)
+            return result if isinstance(result, BaseException) else self._write_result(result)
         except Failure as error:
             return error
 
 
-def _element_type(kind: typing.Any, place: str) -> typing.Any:
-    """Of a list; without the failures that may be in it."""
+def _element_type(kind: typing.Any, path: str) -> typing.Any:
+    """The element type of a list annotation, without `Failure`."""
     if kind is typing.Any:
         return kind
     if typing.get_origin(kind) not in (list, collections.abc.Sequence):
-        raise TypeError(f"{place}: must be a list, as the function gets a chunk of tasks")
+        raise TypeError(f"{path}: must be a list, because the function gets a chunk of tasks")
     element = typing.get_args(kind)[0]
     if typing.get_origin(element) not in (typing.Union, types.UnionType):
         return element
-    return functools.reduce(operator.or_, [choice for choice in typing.get_args(element) if choice is not Failure])
+    return functools.reduce(operator.or_, [member for member in typing.get_args(element) if member is not Failure])

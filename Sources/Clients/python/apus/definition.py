@@ -13,213 +13,246 @@ import types
 import typing
 
 from apus.aliases import Handler, R
+from apus.callables import caches_coroutines, is_async_callable, task_signature, task_type_hints, underlying_function
 from apus.codec import current_codec
 from apus.context import Context
 from apus.encoding import describe_non_json, to_json
 from apus.errors import Failure, NotJSON
 from apus.hooks import Hooks
 from apus.limits import DEFAULTS_MEMBER, RESULTS_MEMBER
-from apus.options import options_to_json
+from apus.options import ScheduleOption, options_to_json
 from apus.policy import Queue
 from apus.serialization import Mismatch, Serializer, SerializerFactory
 
 
 @dataclasses.dataclass(eq=False)
 class Definition:
-    """A function that runs tasks, and what its decorator says of it."""
+    """A task function, with the options of its decorator."""
 
-    #: The type of its tasks.
+    #: The task type.
     name: str
     function: Handler
-    #: It is of the form `@apus.task("name")`, with payload and `Context`. Others have arguments, and the payload is an object of them.
+    #: True for `@apus.task("name")`, where the function gets the raw payload and a `Context`. Otherwise the payload is an object of arguments.
     has_payload: bool = True
-    #: How many tasks it gets at once, as a list; None: one, and no list.
+    #: The maximum number of tasks that the function gets as one list. None if it gets a single task.
     chunk: int | None = None
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict)
     around: Hooks = dataclasses.field(default_factory=Hooks)
     runs: str = "process"
-    schedule: dict[str, typing.Any] | None = None
+    schedule: ScheduleOption | None = None
     within: float = 1
     former: tuple[str, ...] = ()
     final: tuple[type[BaseException], ...] = ()
 
     def __post_init__(self) -> None:
-        call = getattr(self.function, "__call__", None)  # noqa: B004
-        self.is_async = inspect.iscoroutinefunction(self.function) or inspect.iscoroutinefunction(call)
+        self.is_async = is_async_callable(self.function)
 
     def __reduce__(self) -> typing.Any:
-        return operator.attrgetter("definition"), (self.function,)
+        if isinstance(self.function, types.FunctionType):
+            return operator.attrgetter("definition"), (self.function,)
+        # Other callables are pickled by value, or cannot hold the attribute.
+        return _registered_definition, (self.name,)
 
     @property
     def queue(self) -> Queue | None:
-        """With its limits, if the decorator names some."""
+        """The queue, if the decorator gives it with settings."""
         queue = self.options.get("queue")
         return queue if hasattr(queue, "settings") else None
 
+    @property
+    def schedules(self) -> list[dict[str, typing.Any]]:
+        if isinstance(self.schedule, (list, tuple)):
+            return list(self.schedule)
+        return [typing.cast("dict[str, typing.Any]", self.schedule)] if self.schedule else []
+
     @functools.cached_property
     def signature(self) -> inspect.Signature:
-        return inspect.signature(self.function)
+        return task_signature(self.function)
 
     @functools.cached_property
     def hints(self) -> dict[str, typing.Any]:
-        try:
-            return typing.get_type_hints(self.function)
-        except TypeError:
-            # Some things can be called and have no annotations, such as `functools.partial`.
-            return {}
+        return task_type_hints(self.function)
 
     @functools.cached_property
     def parameters(self) -> dict[str, Serializer]:
-        """How its arguments travel."""
-        shapes = SerializerFactory(is_loose=self.has_payload)
-        made: dict[str, Serializer] = {}
+        """The serializer of each parameter."""
+        factory = SerializerFactory(is_raw=self.has_payload)
+        serializers: dict[str, Serializer] = {}
         for name, parameter in self.signature.parameters.items():
-            # After the payload comes the `Context`.
-            place, kind = f"{self.name}({name})", typing.Any if self.has_payload and made else self.hints.get(name, typing.Any)
+            # The parameter after a raw payload is the `Context`.
+            kind = typing.Any if self.has_payload and serializers else self.hints.get(name, typing.Any)
             if parameter.kind is parameter.VAR_POSITIONAL:
                 kind = types.GenericAlias(tuple, (kind, ...))
             elif parameter.kind is parameter.VAR_KEYWORD:
                 kind = types.GenericAlias(dict, (str, kind))
-            made[name] = shapes.of(kind, place)
-        return made
+            serializers[name] = factory.of(kind, f"{self.name}({name})")
+        return serializers
 
     @functools.cached_property
     def required(self) -> list[str]:
-        """Parameters without a default."""
+        """The parameters without a default."""
         return [name for name, parameter in self.signature.parameters.items()
                 if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)]
 
     @functools.cached_property
     def result(self) -> Serializer:
-        """How what it returns travels."""
-        return SerializerFactory().of(typing.Any if self.has_payload else self.hints.get("return", typing.Any), f"the result of {self.name}")
-
-    def check(self) -> None:
-        """Raises `TypeError` for what can never work."""
-        if self.has_payload:
-            return
-        if next(iter(self.signature.parameters), "") in ("self", "cls"):
-            raise TypeError(f"{self.name} is a method, and workers have no object to call it on: decorate a function outside of the class")
-        if inspect.isgeneratorfunction(self.function) or inspect.isasyncgenfunction(self.function):
-            raise TypeError(f"{self.name} has a `yield`, and what it yields cannot travel: return a list")
-        # A type may be defined further below in the module. Then it is looked at when it is needed.
-        with contextlib.suppress(NameError):
-            self.parameters, self.result  # noqa: B018
-            self._check_unique(self.options)
-        if self.schedule and self.required:
-            raise TypeError(f"{self.name}({self.required[0]}): needs a default, since a schedule gives no arguments")
+        """The serializer of the return value."""
+        kind = typing.Any if self.has_payload else self.hints.get("return", typing.Any)
+        return SerializerFactory(is_result=True).of(kind, f"the result of {self.name}")
 
     @functools.cached_property
     def gathering(self) -> str | None:
-        """Its only parameter, if that is a list: there the lists of several submissions can be joined."""
+        """The name of the only parameter, if that is a list. The lists of merged submissions are concatenated into it."""
         name, kind = next(((name, self.hints.get(name, list)) for name in self.signature.parameters), ("", None))
         is_list = (typing.get_origin(kind) or kind) in (list, collections.abc.Sequence)
         return name if is_list and len(self.signature.parameters) == 1 and not self.chunk else None
 
+    # Validation
+
+    def check(self) -> None:
+        """Raises `TypeError` for a function or an option that can never work."""
+        if not all(isinstance(schedule, dict) for schedule in self.schedules):
+            raise TypeError(f"{self.name}: schedule must be apus.cron(...), apus.every(...), or a list of them, got {self.schedule!r:.80}")
+        if not self.has_payload:
+            self._check_function()
+        # An annotation may name a type that is defined further down in the module. Then the first use checks it.
+        with contextlib.suppress(NameError):
+            self.check_annotations()
+
+    def _check_function(self) -> None:
+        function = underlying_function(self.function)
+        if next(iter(self.signature.parameters), "") in ("self", "cls"):
+            raise TypeError(f"{self.name} is a method, and workers have no instance to call it on: decorate a function outside of the class")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"{self.name} has a `yield`, and a generator cannot be serialized: return a list")
+        if caches_coroutines(self.function):
+            raise TypeError(f"{self.name}: lru_cache would cache the coroutine, which can be awaited only once: remove the cache")
+        if self.required and any("args" not in schedule and "kwargs" not in schedule for schedule in self.schedules):
+            name = self.required[0]
+            raise TypeError(f"{self.name}({name}): needs a default, or a value in the schedule: apus.every(60, kwargs={{\"{name}\": ...}})")
+
+    def check_annotations(self) -> None:
+        """The checks that need resolved annotations. Raises `NameError` if one cannot be resolved."""
+        if not self.has_payload:
+            self.parameters, self.result  # noqa: B018
+            self._check_unique(self.options)
+        for schedule in self.schedules:
+            self.schedule_payload(schedule)
+
     def _check_unique(self, options: dict[str, typing.Any]) -> None:
         unique = options.get("unique")
         if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
-            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list in which those of the submissions are joined")
+            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list that receives the items of all submissions")
 
     # Submitting
 
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
-        """Raises `TypeError` if they are not the arguments of the function."""
+        """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
         signature = _PAYLOAD_SIGNATURE if self.has_payload else self.signature
         try:
             bound = signature.bind(*arguments, **named)
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
-        promised = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
-        if promised and (self.has_payload or self.chunk):
-            raise TypeError(f"{self.name}: only a function with arguments takes steps as such. Name them in `after`, and read `results()`")
+        steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
+        if steps and (self.has_payload or self.chunk):
+            raise TypeError(f"{self.name}: only a function with arguments can take a step as one. List the steps in `after`, and read `results()`")
         if self.has_payload:
             bound.apply_defaults()
             values = dict(bound.arguments)
         else:
-            try:
-                values = {name: self.parameters[name].dump(value, f"{self.name}({name})")
-                          for name, value in bound.arguments.items() if name not in promised}
-            except Mismatch as error:
-                raise TypeError(f"{error}") from None
+            values = {name: self._dump_argument(name, value) for name, value in bound.arguments.items() if name not in steps}
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
         if payload is values and "idempotency_key" in options:
-            payload = self._whole(values)
+            payload = self._canonical_payload(values)
         try:
             size = len(to_json(payload))
         except NotJSON as error:
-            places = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
-            raise NotJSON(next(filter(None, places), f"{error}")) from None
+            reasons = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
+            raise NotJSON(next(filter(None, reasons), f"{error}")) from None
         bound.apply_defaults()
-        settled = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
-        if isinstance(unique := settled.get("unique"), dict) and callable(unique.get("key")):
-            settled["unique"] = unique | {"key": _literal_key(unique["key"](*bound.args, **bound.kwargs))}
+        resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
+        if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
+            resolved["unique"] = unique | {"key": _literal_key(unique["key"](*bound.args, **bound.kwargs))}
         elif callable(options.get("unique")):
-            settled["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
-        self._check_unique(settled)
-        return Call(self, payload, options_to_json(settled), size, promised)
+            resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
+        self._check_unique(resolved)
+        return Call(self, payload, options_to_json(resolved), size, steps)
 
-    def _whole(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """The payload of a call with a key: it says all that the key has seen, so calls of one meaning are one request.
+    def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
+        try:
+            return self.parameters[name].dump(value, f"{self.name}({name})")
+        except Mismatch as error:
+            raise TypeError(f"{error}") from None
+        except RecursionError:
+            raise TypeError(f"{self.name}({name}): contains itself, or is nested too deeply: refer to related objects by id") from None
 
-        Defaults stand apart, whether they were named or not. A worker passes over those of parameters that it does not know yet.
+    def _canonical_payload(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
+        """The payload of a call with an idempotency key. It is the same whether a default argument is passed or omitted.
+
+        Defaults go into a separate member, so that a worker can ignore those of parameters that it does not have yet.
         """
         defaults: dict[str, typing.Any] = {}
         for name, parameter in self.signature.parameters.items():
-            # A default that cannot travel stays where it is.
+            # If a default cannot be serialized, the worker uses its own.
             with contextlib.suppress(TypeError):
                 if parameter.default is not parameter.empty:
                     default = self.parameters[name].dump(parameter.default, name)
                     if name not in values or to_json(values[name]) == to_json(default):
                         defaults[name] = default
-        given = {name: value for name, value in values.items() if name not in defaults}
-        return given | {DEFAULTS_MEMBER: defaults} if defaults else given
+        explicit = {name: value for name, value in values.items() if name not in defaults}
+        return explicit | {DEFAULTS_MEMBER: defaults} if defaults else explicit
+
+    def schedule_payload(self, schedule: dict[str, typing.Any]) -> typing.Any:
+        """Raises `TypeError` if the schedule's arguments do not match the function."""
+        if "args" not in schedule and "kwargs" not in schedule:
+            return {}
+        try:
+            return self.call({}, schedule.get("args", ()), schedule.get("kwargs", {})).body["payload"]
+        except TypeError as error:
+            raise TypeError(f"{error} (in the arguments of a schedule)") from None
 
     # Running
 
     def prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter]:
-        """What the function is called with, and what makes JSON of its result."""
+        """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
         from apus.gathering import join_payloads
         from apus.workflows import fill_in_results
 
         names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
-            given = [self._back(names[0], payload, "payload"), context][:len(names)] if names else []
-            if given and isinstance(given[0], list):
-                context._known["batch"] = None, list(payload), list(given[0])
-            return given, {}, self._told
+            arguments = [self._load_argument(names[0], payload, "payload"), context][:len(names)] if names else []
+            if arguments and isinstance(arguments[0], list):
+                context._known["batch"] = None, list(payload), list(arguments[0])
+            return arguments, {}, self._write_result
         if isinstance(payload, list) and self.gathering:
-            payload = join_payloads(self.gathering, payload)
-        # A schedule says nothing.
+            payload = join_payloads(self.name, self.gathering, payload)
+        # A schedule that was created through the HTTP API may have no payload.
         payload = {} if payload is None else payload
         if not isinstance(payload, dict):
-            raise permanent_failure(f"{self.name}: must be an object of arguments, got {payload!a:.80}")
+            # A list may be submissions that were merged for another version of the function.
+            failure = incompatible_payload if isinstance(payload, list) else permanent_failure
+            raise failure(f"{self.name}: the payload must be an object of arguments, got {payload!a:.80}")
         if RESULTS_MEMBER in payload:
             payload = fill_in_results(payload, context)
-        defaults = payload.get(DEFAULTS_MEMBER)
-        if isinstance(defaults, dict):
-            payload = {name: value for name, value in (defaults | payload).items()
-                       if name in names or name not in defaults and name != DEFAULTS_MEMBER}
-        if unknown := sorted(set(payload) - set(names)):
-            raise permanent_failure(f"{self.name}() has no parameter {unknown[0]!r}")
-        if missing := [name for name in self.required if name not in payload]:
-            raise permanent_failure(f"{self.name}({missing[0]}) is missing")
-        values = {name: self._back(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
+        payload = payload_arguments(self.name, payload, names, self.required)
+        values = {name: self._load_argument(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
         if self.gathering in values and isinstance(values[self.gathering], list):
             context._known["batch"] = self.gathering, list(payload[self.gathering]), list(values[self.gathering])
         bound = inspect.BoundArguments(self.signature, values)
-        return bound.args, bound.kwargs, self._told
+        return bound.args, bound.kwargs, self._write_result
 
-    def _back(self, name: str, value: typing.Any, place: str) -> typing.Any:
+    def _load_argument(self, name: str, data: typing.Any, path: str) -> typing.Any:
         try:
-            return self.parameters[name].load(value, place)
+            return self.parameters[name].load(data, path)
         except Mismatch as error:
-            raise permanent_failure(error) from None
+            raise incompatible_payload(error) from None
 
-    def _told(self, result: typing.Any) -> typing.Any:
+    def _write_result(self, result: typing.Any) -> typing.Any:
+        # A stray return value of a function that is annotated `-> None` is no reason to fail work that has succeeded.
+        if self.result.forms == {"null"}:
+            return None
         try:
-            # What a function returns that is to return nothing is no reason to do its work again.
-            return None if self.result.forms == {"null"} else current_codec().write(self.name, self.result.dump(result, "result"), "result")
+            return current_codec().write(self.name, self.result.dump(result, "result"), "result")
         except Mismatch as error:
             raise permanent_failure(error, "invalid_result") from None
         except NotJSON as error:
@@ -230,30 +263,53 @@ ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
 _PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
 
 
+def _registered_definition(task_type: str) -> Definition:
+    from apus.registry import default_registry
+
+    return default_registry.definitions[task_type]
+
+
+def payload_arguments(task_type: str, payload: dict[str, typing.Any], names: list[str], required: list[str]) -> dict[str, typing.Any]:
+    """The JSON of each argument, including the defaults that the submitter has recorded."""
+    defaults = payload.get(DEFAULTS_MEMBER)
+    if isinstance(defaults, dict):
+        payload = {name: value for name, value in (defaults | payload).items() if name in names or name in payload and name != DEFAULTS_MEMBER}
+    if unknown := sorted(set(payload) - set(names)):
+        raise incompatible_payload(f"{task_type}() has no parameter {unknown[0]!r}")
+    if missing := [name for name in required if name not in payload]:
+        raise incompatible_payload(f"{task_type}({missing[0]}) is missing")
+    return payload
+
+
 def permanent_failure(reason: object, type: str = "invalid_payload") -> Failure:
     return Failure(current_codec().redact(reason), type=type, retryable=False)
 
 
+def incompatible_payload(reason: object) -> Failure:
+    """A payload that this version of the function cannot read. It is retried: during a deploy or a rollback, another worker can."""
+    return Failure(current_codec().redact(reason), type="invalid_payload")
+
+
 class Placeholder:
-    """Stands for a value that a step of a workflow gets when it runs."""
+    """Stands for a value that a workflow step receives when it runs."""
 
     @staticmethod
     def stands_for(argument: typing.Any) -> bool:
         return isinstance(argument, Placeholder) or (
-            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(each, Placeholder) for each in argument))
+            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument))
 
 
 @dataclasses.dataclass(frozen=True)
 class Call(typing.Generic[R]):
-    """A call that is still to be submitted. Two are equal if function and arguments are."""
+    """A call that has not been submitted yet. Calls with the same function and arguments are equal."""
 
     definition: Definition
     payload: typing.Any
-    #: As `POST /api/tasks` takes them.
+    #: Fields of `POST /api/tasks`.
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
-    #: Of the payload, in bytes.
+    #: The payload's size in bytes.
     size: int = dataclasses.field(default=0, compare=False, repr=False)
-    #: Arguments that are steps of a workflow, or lists of them.
+    #: The arguments that are workflow steps, or lists of steps.
     promised: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
 
     def __repr__(self) -> str:
@@ -267,5 +323,5 @@ class Call(typing.Generic[R]):
 
 
 def _literal_key(key: typing.Any) -> typing.Any:
-    """A computed unique key is data: its braces are escaped, so that a node does not read it as a template."""
+    """Escapes the braces in a computed unique key, so that nodes do not expand it as a template."""
     return key.replace("%", "%25").replace("{", "%7B") if isinstance(key, str) and "{{" in key else key

@@ -1,4 +1,4 @@
-"""Tasks whose payloads have gathered under a unique key."""
+"""Tasks whose submissions were merged under a unique key with `on_repeat="append"`."""
 
 from __future__ import annotations
 
@@ -7,59 +7,62 @@ import collections.abc
 import typing
 
 from apus.context import Context
-from apus.definition import permanent_failure
+from apus.definition import incompatible_payload, payload_arguments, permanent_failure
 from apus.errors import Failure, Refused
-from apus.limits import DEFAULTS_MEMBER, KEY_CONFLICT
+from apus.limits import KEY_CONFLICT
 
-#: What an item by itself keeps of the task that it was in.
+#: The fields that a resubmitted item inherits from the merged task.
 _INHERITED_FIELDS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl", "metadata", "fairness_key")
 
 
-def join_payloads(name: str, payloads: list[typing.Any]) -> dict[str, typing.Any]:
-    """The arguments of one call with the lists of all submissions."""
+def join_payloads(task_type: str, parameter: str, payloads: list[typing.Any]) -> dict[str, typing.Any]:
+    """Returns the payload of one call, with the lists of all submissions concatenated."""
     items: list[typing.Any] = []
     for payload in payloads:
-        given = payload.get(DEFAULTS_MEMBER, {}) | payload if isinstance(payload, dict) else {}
-        if not isinstance(given.get(name), list):
-            raise permanent_failure(f"each payload that has gathered must be an object with the list {name!r}, got {payload!a:.80}")
-        items += given[name]
-    return {name: items}
+        if not isinstance(payload, dict):
+            raise permanent_failure(f"each merged payload must be an object with the list {parameter!r}, got {payload!a:.80}")
+        submitted = payload_arguments(task_type, payload, [parameter], [parameter])[parameter]
+        if not isinstance(submitted, list):
+            raise incompatible_payload(f"{task_type}({parameter}): must be list, got {submitted!a:.80}")
+        items += submitted
+    return {parameter: items}
 
 
 def resubmit_items(context: Context, items: list[typing.Any]) -> None:
+    """Implements `Context.again`: submits each item as a task of its own."""
     if "batch" not in context._known:
         if not context.id:
-            raise Failure(f"{len(items)} items are to run again, and this is no single task", type="item_failed")
+            raise Failure(f"{len(items)} items cannot be resubmitted, because the function is not running as a single task", type="item_failed")
         raise TypeError("again is for a function whose payload, or only parameter, is a list")
-    name, plain, given = context._known["batch"]
-    places = _item_positions(items, given)
-    if not places:
+    parameter, serialized, received = context._known["batch"]
+    positions = _item_positions(items, received)
+    if not positions:
         return
     client = context._client
-    if len(given) == 1 or not client:
+    if len(received) == 1 or not client:
         raise Failure("the function could not handle its item", type="item_failed")
     task = client.task(context.id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
-    for place in places:
+    for position in positions:
+        payload = {parameter: [serialized[position]]} if parameter else [serialized[position]]
         try:
-            # Under this key a repeated attempt submits nothing twice.
-            client.submit(
-                context.task_type, {name: [plain[place]]} if name else [plain[place]], idempotency_key=f"again/{context.id}/{place}", **options)
+            # The key keeps a retried attempt from submitting the item twice.
+            client.submit(context.task_type, payload, idempotency_key=f"again/{context.id}/{position}", **options)
         except Refused as error:
-            # An earlier attempt has submitted it in other bytes: by another trace or encoding.
+            # A conflict means that an earlier attempt submitted the item, with another trace context or encoding.
             if not f"{error.problem.get('type')}".endswith(KEY_CONFLICT):
                 raise
 
 
-def _item_positions(items: list[typing.Any], given: list[typing.Any]) -> list[int]:
-    """Where the items stand in the list. Python has one object for equal small values, which may stand at several places."""
-    free: dict[int, collections.deque[int]] = collections.defaultdict(collections.deque)
-    for place, item in enumerate(given):
-        free[id(item)].append(place)
-    places = []
+def _item_positions(items: list[typing.Any], received: list[typing.Any]) -> list[int]:
+    """The index of each item in the received list. One object can be at several indexes, because Python interns small values."""
+    unused: dict[int, collections.deque[int]] = collections.defaultdict(collections.deque)
+    for position, item in enumerate(received):
+        unused[id(item)].append(position)
+    positions = []
     for item in items:
-        left = free.get(id(item)) or next((free[id(other)] for other in given if free[id(other)] and other == item), None)
-        if not left:
-            raise ValueError("again takes items of the list that the function got, each as often as it is there")
-        places.append(left.popleft())
-    return places
+        candidates = unused.get(id(item)) or next((unused[id(other)] for other in received if unused[id(other)] and other == item), None)
+        if not candidates:
+            raise ValueError("again takes items of the list that the function received, each at most as often as it occurs there")
+        positions.append(candidates.popleft())
+    return positions

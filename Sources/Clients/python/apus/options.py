@@ -16,6 +16,9 @@ if typing.TYPE_CHECKING:
 
 
 TaskId: typing.TypeAlias = "str | TaskHandle[typing.Any]"
+ScheduleOption = dict[str, typing.Any] | collections.abc.Sequence[dict[str, typing.Any]]
+#: The options that can be declared as defaults of a task type. All others are sent with each submission.
+TYPE_DEFAULT_OPTIONS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl")
 
 
 class TaskReference:
@@ -25,21 +28,21 @@ class TaskReference:
 
 
 class Unique(typing.TypedDict, total=False):
-    """A task with the same key that has not begun takes a submission in."""
+    """Submissions with the same key are merged into the pending task."""
 
     key: str | Computed[str]
     on_repeat: typing.Literal["keep", "replace", "append"]
-    #: Of `keep`.
+    #: Only with `keep`.
     until: typing.Literal["start", "end"] | Duration
-    #: Of `replace`.
+    #: Only with `replace`.
     at_most: Duration
-    #: Both of `append`.
+    #: `size` and `align` apply only with `append`.
     size: int
     align: Duration
 
 
 class Options(typing.TypedDict, total=False):
-    """What a submission may say, as in `POST /api/tasks`."""
+    """The options of a submission: the fields of `POST /api/tasks`."""
 
     queue: str | Computed[str]
     priority: int | str | Computed[int] | Computed[str]
@@ -65,31 +68,31 @@ class Options(typing.TypedDict, total=False):
 
 
 class Policy(Options, total=False):
-    """What a decorator may say: the options of all submissions, and more."""
+    """The options of the `task` decorator: defaults for all submissions, and settings of the function."""
 
-    #: The type of its tasks, if that is not to be the function's name: "mails.send".
+    #: The task type, such as "mails.send". The default is the function's name.
     task_type: str
-    #: What `python -m apus worker` runs the function in. One that is `async` runs on the loop.
+    #: Where `python -m apus worker` runs the function. An `async` function runs on the event loop.
     runs: typing.Literal["process", "thread"]
-    #: `cron` or `every`.
-    schedule: dict[str, typing.Any]
-    #: For how many seconds a chunk waits for more tasks, once it has one.
+    #: `cron(...)`, `every(...)`, or a list of them.
+    schedule: ScheduleOption
+    #: How many seconds a chunk waits for more tasks after the first.
     within: Duration
-    #: Earlier names of the function, whose tasks it runs, too.
+    #: Earlier task types of the function, which it also runs.
     former: tuple[str, ...]
-    #: Exceptions that no retry can help.
+    #: Exceptions that fail the task without a retry.
     final: tuple[type[BaseException], ...]
-    #: Both of a queue of its own.
+    #: `concurrency` and `rate_limit` give the function its own queue with that limit.
     concurrency: int
     rate_limit: float
 
 
 def option_to_json(value: typing.Any) -> typing.Any:
-    """An option as the HTTP API has it."""
+    """Converts an option to its form in the HTTP API."""
     if isinstance(value, datetime.timedelta):
         return to_seconds(value)
     if isinstance(value, datetime.datetime):
-        # One without a time zone is by the clock of this machine.
+        # A naive datetime is in the local time zone.
         return value.astimezone().isoformat()
     if isinstance(value, TaskReference):
         return value.id
@@ -102,13 +105,13 @@ def options_to_json(options: collections.abc.Mapping[str, typing.Any]) -> dict[s
     return {name: option_to_json(value) for name, value in options.items()}
 
 
-def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], place: str) -> dict[str, typing.Any]:
+def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], owner: str) -> dict[str, typing.Any]:
     for name in options:
         if name not in names:
-            near = difflib.get_close_matches(name, names, 1)
-            raise TypeError(f"{place}: there is no option {name!r}" + (f", did you mean {near[0]!r}?" if near else ""))
+            similar = difflib.get_close_matches(name, names, 1)
+            raise TypeError(f"{owner}: there is no option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
     return options
 
 
-def as_list(given: typing.Any) -> list[typing.Any]:
-    return [given] if isinstance(given, (str, TaskReference)) else list(given)
+def as_list(value: typing.Any) -> list[typing.Any]:
+    return [value] if isinstance(value, (str, TaskReference)) else list(value)

@@ -1,7 +1,8 @@
-"""What decorators say of queues, retries and schedules."""
+"""Values for the `queue`, `retry` and `schedule` options."""
 
 from __future__ import annotations
 
+import collections.abc
 import typing
 
 from apus.aliases import Duration
@@ -9,9 +10,9 @@ from apus.options import options_to_json
 
 
 class Queue(str):
-    """The name of a queue, with its limits in the whole cluster, which hold once they are declared: `apus.Queue("images", concurrency=4)`."""
+    """A queue name with cluster-wide limits, which apply once they are declared: `apus.Queue("images", concurrency=4)`."""
 
-    #: As `PATCH /api/queues/NAME` takes them.
+    #: The body of `PATCH /api/queues/NAME`.
     settings: dict[str, typing.Any]
 
     def __new__(
@@ -19,11 +20,11 @@ class Queue(str):
         max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
         timeout: Duration | None = None, weight: int | None = None,
     ) -> Queue:
-        made = super().__new__(cls, name)
-        given = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
-                 "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
-        made.settings = options_to_json({setting: value for setting, value in given.items() if value is not None})
-        return made
+        queue = super().__new__(cls, name)
+        settings = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
+                    "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
+        queue.settings = options_to_json({setting: value for setting, value in settings.items() if value is not None})
+        return queue
 
     @property
     def name(self) -> str:
@@ -31,15 +32,37 @@ class Queue(str):
 
 
 def exponential(base: Duration = 1, *, max: Duration = 3600, jitter: float = 0.2) -> dict[str, typing.Any]:
-    """For `retry`: a rest of `base` seconds, then twice as long each time, and `max` at most."""
+    """Exponential backoff for `retry`: the delay starts at `base` seconds, and doubles up to `max`."""
     return options_to_json({"backoff": "exponential", "base": base, "max": max, "jitter": jitter})
 
 
-def cron(expression: str, time_zone: str = "UTC", **options: typing.Any) -> dict[str, typing.Any]:
-    """For `schedule`: `apus.cron("0 6 * * 1-5", "Europe/Zurich")`. `options` are other fields of schedules, such as `catch_up="one"`."""
-    return {"cron": expression, "time_zone": time_zone} | options_to_json(options)
+def cron(
+    expression: str, time_zone: str = "UTC", *, args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+) -> dict[str, typing.Any]:
+    """A cron schedule for the `schedule` option: `apus.cron("0 6 * * 1-5", "Europe/Zurich", kwargs={"days": 7})`.
+
+    - `args`, `kwargs`: the arguments that the function is called with.
+    - `name`: the schedule's name in the cluster. By default it is derived from the task type.
+    - `options`: other fields of a schedule, such as `catch_up="one"`.
+    """
+    return {"cron": expression, "time_zone": time_zone} | options_to_json(options) | _schedule_call(args, kwargs, name)
 
 
-def every(interval: Duration, **options: typing.Any) -> dict[str, typing.Any]:
-    """For `schedule`: each so many seconds. `options` are as with `cron`."""
-    return options_to_json({"interval": interval} | options)
+def every(
+    interval: Duration, *, args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+) -> dict[str, typing.Any]:
+    """A schedule that fires every `interval` seconds. The other parameters are those of `cron`."""
+    return options_to_json({"interval": interval} | options) | _schedule_call(args, kwargs, name)
+
+
+def _schedule_call(args: typing.Any, kwargs: typing.Any, name: typing.Any) -> dict[str, typing.Any]:
+    """The arguments are kept as they are: the annotations of the function decide how they are serialized."""
+    if not isinstance(args, (list, tuple, type(None))):
+        raise TypeError(f"the args of a schedule must be a tuple or a list, such as args=({args!r:.80},)")
+    if not isinstance(kwargs, (collections.abc.Mapping, type(None))):
+        raise TypeError(f"the kwargs of a schedule must be a dict, got {kwargs!r:.80}")
+    if not isinstance(name, (str, type(None))):
+        raise TypeError(f"the name of a schedule must be a string, got {name!r:.80}")
+    return {key: value for key, value in (("args", args), ("kwargs", kwargs), ("name", name)) if value is not None}

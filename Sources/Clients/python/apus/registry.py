@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import collections
 import collections.abc
+import contextlib
+import functools
+import inspect
 import sys
 import types
 import typing
 
 from apus.aliases import A, Async, H, Handler, P, R
+from apus.callables import underlying_function
 from apus.chunks import ChunkDefinition
 from apus.definition import Definition
 from apus.errors import Failure
@@ -20,9 +24,6 @@ from apus.tasks import Task
 
 if typing.TYPE_CHECKING:
     from typing_extensions import Unpack
-
-
-if typing.TYPE_CHECKING:
 
     class _ByArguments(typing.Protocol):
         @typing.overload
@@ -49,18 +50,22 @@ if typing.TYPE_CHECKING:
         ) -> Task[[list[A]], collections.abc.Sequence[R | Failure], [A], R]: ...
 
 
+#: What the decorator adds to a function.
+_TASK_MEMBERS = ("definition", "call", "submit", "asubmit", "submit_in", "asubmit_in", "with_options", "handle")
+
+
 class Registry:
-    """Functions that run tasks, and what is around them."""
+    """Task functions, and the hooks around them."""
 
     def __init__(self) -> None:
-        #: By the type of their tasks. One may be there under its former names, too.
+        #: By task type. A function is also listed under its former types.
         self.definitions: dict[str, Definition] = {}
         self.handlers: dict[str, Handler] = {}
-        #: What a function with arguments cannot have as its type.
+        #: Reserved task types, which only raw-payload functions may use.
         self.taken = BUILTIN_TASK_TYPES
         self._around = Hooks()
         self._lifespan = Hooks()
-        #: What typed calls ask in place of the nodes of `APUS_URL`: it has `ask` and `rest`, as `_Nodes` do.
+        #: If set, typed calls use this transport instead of the nodes in `APUS_URL`.
         self.nodes: typing.Any = None
 
     @typing.overload
@@ -75,92 +80,118 @@ class Registry:
     def task(self, **policy: Unpack[Policy]) -> _ByArguments: ...
 
     def task(self, name: typing.Any = None, *, chunk: int | None = None, **policy: typing.Any) -> typing.Any:
-        """Has a function run tasks.
+        """Registers a task function.
 
-        `@apus.task`, also with options: the type of its tasks is the function's name, or what `task_type="mails.send"` says. A submission has
-        its arguments, which come as their annotations say: `resize.submit(Path("a.png"), width=100)`. Options are those of
-        `POST /api/tasks`, and what `Policy` has.
+        `@apus.task`, with or without options: the task type is the function's name, unless `task_type="mails.send"` sets it. Arguments are
+        serialized according to their annotations: `resize.submit(Path("a.png"), width=100)`. `Policy` lists the options.
 
-        `@apus.task("resize")`: it gets the payload, and a `Context` if it has a second parameter; what it returns is the result. If its
-        first parameter is annotated with a dataclass, it gets one, made of the payload's members.
+        `@apus.task("resize")`: the function gets the raw payload, and a `Context` if it has a second parameter. If the first parameter is
+        annotated with a dataclass, the payload is converted to it.
 
-        `chunk=200`: it gets a list of up to so many payloads, and returns a list of as many results. A `Failure` in it fails one of them.
+        `chunk=200`: the function gets a list of up to 200 payloads, and returns one result for each. A `Failure` in that list fails one task.
         """
-        # A method has its own reason to be refused.
+        # Unwrapped so that it gets the error message for methods.
         name = name.__func__ if isinstance(name, classmethod) else name
         if callable(name):
-            return self._add(name, None, None, {})
+            return self._add(name, None, chunk, dict(policy))
         if not isinstance(name, (str, type(None))):
-            raise TypeError(f"the type of tasks is a text, such as @apus.task(\"resize\"), got {name!r:.80}")
+            raise TypeError(f"the task type must be a string, such as @apus.task(\"resize\"), got {name!r:.80}")
         return lambda function: self._add(function, name, chunk, dict(policy))
 
     def _add(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Handler:
+        if isinstance(function, staticmethod):
+            # The class hands out the inner function, so that one needs `submit`.
+            return staticmethod(self._add(function.__func__, name, chunk, policy))
+        definition = self._define(function, name, chunk, policy)
+        definition.check()
+        self._register(definition)
+        return _attach_task(function, Task(definition, definition.options))
+
+    def _define(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Definition:
         check_option_names(policy, Policy.__annotations__, name or getattr(function, "__name__", "@apus.task"))
         if name and "task_type" in policy:
-            raise TypeError(f"{name}: its type is named twice, by the text in front and by task_type={policy['task_type']!r}")
-        type_name = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
-        if not isinstance(type_name, str) or type_name.startswith("<"):
-            raise TypeError(f"{function!r} has no name of its own: name the type of its tasks, such as @apus.task(task_type=\"resize\")")
+            raise TypeError(f"{name}: the task type is named twice, by the first argument and by task_type={policy['task_type']!r}")
+        task_type = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
+        if not isinstance(task_type, str) or task_type.startswith("<"):
+            raise TypeError(f"{function!r} has no name: set the task type, such as @apus.task(task_type=\"resize\")")
         limits = {limit: policy.pop(limit) for limit in ("concurrency", "rate_limit") if limit in policy}
         if limits and "queue" in policy:
-            raise TypeError(f"{type_name}: say {' and '.join(limits)} of the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
+            raise TypeError(f"{task_type}: set {' and '.join(limits)} on the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
         if limits:
-            policy["queue"] = Queue(type_name.lower(), **limits)
-        own = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
-        own["within"] = option_to_json(own.get("within", 1))
+            policy["queue"] = Queue(task_type.lower(), **limits)
+        settings = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
+        settings["within"] = option_to_json(settings.get("within", 1))
         for key, kind in (("former", str), ("final", type)):
-            value = own.get(key, ())
-            own[key] = (value,) if isinstance(value, kind) else tuple(value)
-        if wrong := [error for error in own["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
-            raise TypeError(f"{type_name}: final has exceptions that no retry can help, such as (ValueError,), got {wrong[0]!r:.80}")
-        definition = (Definition if chunk is None else ChunkDefinition)(
-            type_name, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **own)
-        definition.check()
-        served_types = (type_name, *definition.former)
-        for served in served_types:
-            cure = f"rename the function, or name its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{served}\")"
-            if served in self.taken and not definition.has_payload:
-                raise ValueError(f"nodes run tasks of type {served!r} themselves, so {_qualified_name(function)} would not get them: {cure}")
-            known = self.handlers.get(served)
-            if known and not _is_redefinition(known, function):
-                raise ValueError(f"there is a handler for {served!r} already: {_qualified_name(known)}, and now {_qualified_name(function)}: {cure}")
-        if not (known := self.handlers.get(type_name)) or not is_main_module_copy(known, function):
-            self.definitions.update(dict.fromkeys(served_types, definition))
-            self.handlers.update(dict.fromkeys(served_types, function))
-        if isinstance(function, types.FunctionType):
-            made: Task[..., typing.Any, ..., typing.Any] = Task(definition, policy)
-            for member in ("definition", "call", "submit", "asubmit", "submit_in", "asubmit_in", "with_options", "handle"):
-                setattr(function, member, getattr(made, member))
-        return function
+            value = settings.get(key, ())
+            settings[key] = (value,) if isinstance(value, kind) else tuple(value)
+        if invalid := [error for error in settings["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
+            raise TypeError(f"{task_type}: final must list exception classes, such as (ValueError,), got {invalid[0]!r:.80}")
+        return (Definition if chunk is None else ChunkDefinition)(
+            task_type, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **settings)
+
+    def _register(self, definition: Definition) -> None:
+        function, task_types = definition.function, (definition.name, *definition.former)
+        for task_type in task_types:
+            fix = f"rename the function, or set its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{task_type}\")"
+            if task_type in self.taken and not definition.has_payload:
+                raise ValueError(f"nodes run tasks of type {task_type!r} themselves, so {_qualified_name(function)} would not get them: {fix}")
+            existing = self.handlers.get(task_type)
+            if existing and not _is_redefinition(existing, definition):
+                raise ValueError(
+                    f"there is a handler for {task_type!r} already: {_qualified_name(existing)}, and now {_qualified_name(function)}: {fix}")
+        existing = self.handlers.get(definition.name)
+        if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
+            self.definitions.update(dict.fromkeys(task_types, definition))
+            self.handlers.update(dict.fromkeys(task_types, function))
 
     def around(self, hook: H) -> H:
-        """Has a function with one `yield` be around each attempt. One that is `async` is around `async` functions only."""
+        """Wraps each attempt in a generator function with one `yield`. An `async` hook wraps only `async` functions."""
         return self._around.add(hook)
 
     def lifespan(self, hook: H) -> H:
-        """Has a function with one `yield` be around all work: of a process, or, if it is `async`, of an event loop."""
+        """Wraps the life of a worker process, or of its event loop if the hook is `async`, in a generator function with one `yield`."""
         return self._lifespan.add(hook)
 
     def definition(self, task_type: str) -> Definition:
-        """Also of a function that somebody has put into `handlers`."""
-        function, known = self.handlers[task_type], self.definitions.get(task_type)
-        if not known or known.function is not function:
-            known = self.definitions[task_type] = Definition(task_type, function, around=self._around)
-        return known
+        """The definition for a task type. Creates one for a function that was put into `handlers` directly."""
+        function, definition = self.handlers[task_type], self.definitions.get(task_type)
+        if not definition or definition.function is not function:
+            definition = self.definitions[task_type] = Definition(task_type, function, around=self._around)
+        return definition
+
+
+def _attach_task(function: Handler, task: Task[..., typing.Any, ..., typing.Any]) -> Handler:
+    """Adds `submit` and the other members to the callable, or to a wrapper if it takes no attributes or uses those names itself."""
+    is_task = isinstance(getattr(function, "definition", None), Definition)
+    if isinstance(function, types.FunctionType) or is_task or not any(hasattr(function, member) for member in _TASK_MEMBERS):
+        with contextlib.suppress(AttributeError, TypeError, ValueError):
+            for member in _TASK_MEMBERS:
+                setattr(function, member, getattr(task, member))
+            return function
+    if task.definition.has_payload and not inspect.isroutine(function):
+        # Raw-payload handlers have always been returned as they are, and the program may use their other attributes.
+        return function
+    return _attach_task(functools.update_wrapper(functools.partial(function), function, updated=()), task)
 
 
 def _qualified_name(function: Handler) -> str:
     return f"{function.__module__}.{function.__qualname__}" if isinstance(function, types.FunctionType) else f"{function!r}"
 
 
-def _is_redefinition(known: Handler, function: Handler) -> bool:
-    """The same line of a module that is loaded again, or typed anew where there are no files."""
-    if is_main_module_copy(known, function):
+def _is_redefinition(existing: Handler, definition: Definition) -> bool:
+    """Whether it is the same function again: its module was reloaded, or it was retyped in an interactive session."""
+    old, new = underlying_function(existing), underlying_function(definition.function)
+    if is_main_module_copy(old, new):
         return True
-    one, other = (getattr(each, "__code__", None) for each in (known, function))
-    if not one or not other or known.__qualname__ != function.__qualname__ or known.__module__ != function.__module__:
+    old_code, new_code = (getattr(function, "__code__", None) for function in (old, new))
+    if not old_code or not new_code or old.__qualname__ != new.__qualname__ or old.__module__ != new.__module__:
         return False
-    return (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno) or not hasattr(sys.modules.get("__main__"), "__file__")
+    # Two partials of one function, or two instances of one class, share their code but do different work.
+    is_same_code = getattr(old, "__func__", old) is getattr(new, "__func__", new)
+    if is_same_code and existing != definition.function and not (definition.has_payload and inspect.ismethod(existing)):
+        return False
+    is_interactive = not hasattr(sys.modules.get("__main__"), "__file__")
+    return is_interactive or (old_code.co_filename, old_code.co_firstlineno) == (new_code.co_filename, new_code.co_firstlineno)
 
 
 default_registry = Registry()

@@ -1,10 +1,15 @@
-"""Converts arguments and results to and from JSON according to their type annotations."""
+"""Converts arguments and results to and from JSON according to their type annotations.
+
+A value arrives unchanged, or `Serializer.dump` raises. Wherever the conversion runs user code or can lose information, `dump` loads its own
+output and compares the copy with the original. Plain values skip that round trip.
+"""
 
 from __future__ import annotations
 
 import base64
 import collections
 import collections.abc
+import contextlib
 import dataclasses
 import datetime
 import decimal
@@ -19,26 +24,33 @@ import types
 import typing
 import uuid
 
-from apus.aliases import A
+from apus.comparison import ABSENT, find_difference, is_exact_copy
 from apus.encoding import to_json
+from apus.errors import NotJSON
+from apus.limits import UNSET_MEMBER
+from apus.pydantic_models import aliased_arguments, load_model, model_encodings, unknown_model_keys
 
 
 class Mismatch(TypeError):
-    """A value that is not as its annotation says. The text names its place: `resize(width): must be int, got 'wide'`."""
+    """A value does not match its annotation. The message starts with its path: `resize(width): must be int, got 'wide'`."""
 
-    def __init__(self, place: str, reason: str) -> None:
-        super().__init__(reason if reason.startswith(place) else f"{place}: {reason}")
-        self.place = place
+    def __init__(self, path: str, reason: str) -> None:
+        super().__init__(reason if reason.startswith(path) else f"{path}: {reason}")
+
+    def __reduce__(self) -> tuple[typing.Any, ...]:
+        return Mismatch, ("", f"{self}")
 
     @staticmethod
-    def wanted(name: str, value: typing.Any, place: str) -> Mismatch:
-        return Mismatch(place, f"must be {name}, got {value!a:.80}")
+    def expected(name: str, value: typing.Any, path: str) -> Mismatch:
+        return Mismatch(path, f"must be {name}, got {value!a:.80}")
 
 
-#: Both get a value and its place.
+#: Takes a value and its path, which is for error messages.
 Converter = collections.abc.Callable[[typing.Any, str], typing.Any]
-JSON_KINDS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "text", list: "array", dict: "object"}
+JSON_KINDS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "string", list: "array", dict: "object"}
 ANY_JSON_KIND = frozenset(JSON_KINDS.values())
+_JSON_OBJECT = frozenset({"object"})
+_JSON_CONTAINERS = (dict, list, tuple)
 
 
 def _identity(value: typing.Any, _: str) -> typing.Any:
@@ -47,61 +59,125 @@ def _identity(value: typing.Any, _: str) -> typing.Any:
 
 @dataclasses.dataclass(eq=False)
 class Serializer:
-    """How values of a type travel: `out` makes JSON of one, and `back` makes it anew. Both raise `_Misfit`."""
+    """Converts the values of one type: `dump` to JSON, and `load` from JSON. Both raise `Mismatch`."""
 
-    #: As messages say it.
+    #: The type's name in error messages.
     name: str
-    #: What may stand for it in JSON.
+    #: The kinds of JSON value that can stand for the type: values of `JSON_KINDS`.
     forms: frozenset[str]
     accepts: collections.abc.Callable[[typing.Any], bool] = lambda _: True
     write: Converter = _identity
     read: Converter = _identity
-    #: Of an object with certain members.
-    members: frozenset[str] | None = None
+    #: The JSON is the value itself.
+    is_verbatim: bool = False
+    #: For a type with fixed fields: their names, and a function that returns the keys of an object that are not among them.
+    field_names: frozenset[str] | None = None
+    unknown_keys: collections.abc.Callable[[dict[str, typing.Any]], set[str]] = lambda _: set()
 
-    def dump(self, value: typing.Any, place: str) -> typing.Any:
+    def dump(self, value: typing.Any, path: str) -> typing.Any:
         if not self.accepts(value):
-            raise Mismatch.wanted(self.name, value, place)
-        return self.write(value, place)
+            raise Mismatch.expected(self.name, value, path)
+        return self.write(value, path)
 
-    def load(self, value: typing.Any, place: str) -> typing.Any:
-        if JSON_KINDS.get(type(value)) not in self.forms:
-            raise Mismatch.wanted(self.name, value, place)
-        return self.read(value, place)
+    def load(self, data: typing.Any, path: str) -> typing.Any:
+        if not self.can_load(data):
+            raise Mismatch.expected(self.name, data, path)
+        return self.read(data, path)
 
-    def is_like(self, other: Serializer) -> bool:
-        """Whether the same JSON may stand for different values of both. Where both ways are one, the JSON is the value."""
-        if self.write is self.read and other.write is other.read:
+    def can_load(self, data: typing.Any) -> bool:
+        return JSON_KINDS.get(type(data)) in self.forms
+
+    def is_ambiguous_with(self, other: Serializer) -> bool:
+        """Whether the same JSON can stand for different values of the two types."""
+        if self.is_verbatim and other.is_verbatim or not self.forms & other.forms:
             return False
-        return bool(self.forms & other.forms) and (self.members is None or other.members is None or self.members == other.members)
+        return self.field_names is None or other.field_names is None or self.field_names == other.field_names
 
 
-PASSTHROUGH = Serializer("anything", ANY_JSON_KIND)
+class _ModelSerializer(Serializer):
+    def can_load(self, data: typing.Any) -> bool:
+        # A root model, or one with a custom serializer, can be any kind of JSON.
+        return True
+
+
+def _reload(read: Converter, data: typing.Any, path: str) -> typing.Any:
+    """The value that the receiver of `data` gets. It shares no objects with the original, which a constructor might modify."""
+    copy = json.loads(to_json(data, path))
+    try:
+        return read(copy, path)
+    except Exception as error:  # noqa: BLE001  Constructors and validators can raise anything.
+        reason = f"{error}".removeprefix(f"{path}: ")
+        raise Mismatch(path, f"the receiver could not rebuild this value. Its class must accept its own field values: {reason}") from None
+
+
+def _verified(read: Converter, value: typing.Any, data: typing.Any, path: str) -> typing.Any:
+    """Returns `data` if reading it produces `value`."""
+    if difference := find_difference(value, _reload(read, data, path), path):
+        raise Mismatch(path, difference)
+    return data
+
+
+def _find_non_string_key(value: typing.Any) -> tuple[str, typing.Any] | None:
+    """The relative path of the first dict with a key that JSON would silently convert to a string, and that key."""
+    is_dict = isinstance(value, dict)
+    for key, item in value.items() if is_dict else enumerate(value):
+        if is_dict and type(key) is not str and isinstance(key, (int, float, type(None))):
+            return "", key
+        if isinstance(item, _JSON_CONTAINERS) and (found := _find_non_string_key(item)):
+            return (f".{key}" if is_dict else f"[{key}]") + found[0], found[1]
+    return None
+
+
+def _write_unannotated(value: typing.Any, path: str) -> typing.Any:
+    if isinstance(value, _JSON_CONTAINERS):
+        try:
+            found = _find_non_string_key(value)
+        except RecursionError:
+            # `to_json` reports the cycle, with its path.
+            return value
+        if found:
+            fix = f"Use string keys, or annotate the key type, as in dict[{type(found[1]).__name__}, ...]"
+            raise Mismatch(path, f"{path}{found[0]}: the key {found[1]!r} would arrive as a string. {fix}")
+    return value
+
+
+PASSTHROUGH = Serializer("anything", ANY_JSON_KIND, is_verbatim=True)
+_UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, is_verbatim=True)
 
 
 def _scalar(
-    kind: type, write: collections.abc.Callable[[typing.Any], typing.Any], read: collections.abc.Callable[[typing.Any], typing.Any],
-    forms: collections.abc.Iterable[str] = ("text",), name: str = "",
+    kind: type, encode: collections.abc.Callable[[typing.Any], typing.Any], decode: collections.abc.Callable[[typing.Any], typing.Any],
+    forms: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
 ) -> Serializer:
-    """Of what a text or a number stands for."""
-    # For Python a moment is a date, too. It would lose its time.
-    others = datetime.datetime if kind is datetime.date else ()
+    """For a type that is sent as one string or number."""
+    # A datetime is an instance of date, but would lose its time.
+    rejected = datetime.datetime if kind is datetime.date else ()
     name = name or kind.__name__
+    # `Path()` returns a subclass.
+    exact_type = type(kind()) if kind in (pathlib.Path, pathlib.PurePath) else kind
 
-    def back(value: typing.Any, place: str) -> typing.Any:
+    def read(data: typing.Any, path: str) -> typing.Any:
         try:
-            return read(value)
+            return decode(data)
         except (ArithmeticError, ValueError):
-            raise Mismatch.wanted(name, value, place) from None
+            raise Mismatch.expected(name, data, path) from None
 
-    return Serializer(
-        name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, others), lambda value, _: write(value), back)
+    def write(value: typing.Any, path: str) -> typing.Any:
+        return encode(value) if is_lossless and type(value) is exact_type else _verified(read, value, encode(value), path)
+
+    return Serializer(name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
+
+
+def _format_datetime(value: datetime.datetime) -> str:
+    """A lowercase separator, which RFC 3339 allows, stands for `fold=1`: `datetime.now()` in the hour that a DST change repeats."""
+    return datetime.datetime.isoformat(value, "t" if value.fold and value.tzinfo is None else "T")
 
 
 def _parse_datetime(text: str) -> datetime.datetime:
-    """By RFC 3339, of which Python 3.10 reads a part."""
+    """Parses RFC 3339, of which `fromisoformat` in Python 3.10 accepts only a subset."""
     text = re.sub(r"\.(\d+)", lambda digits: f".{digits[1][:6]:0<6}", text)
-    return datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
+    value = datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
+    return value.replace(fold=1) if value.tzinfo is None and text[10:11] == "t" else value
 
 
 def to_seconds(duration: datetime.timedelta) -> float:
@@ -109,26 +185,39 @@ def to_seconds(duration: datetime.timedelta) -> float:
     return int(seconds) if seconds.is_integer() else seconds
 
 
-def _float(value: float, _: str) -> float:
-    return float(value)
+def _read_float(data: float, path: str) -> float:
+    try:
+        return float(data)
+    except OverflowError:
+        raise Mismatch(path, "is too large for a float. Annotate it as int | float") from None
+
+
+def _write_float(value: float, path: str) -> float:
+    converted = _read_float(value, path)
+    if isinstance(value, int) and converted != value:
+        raise Mismatch(path, f"{value} would be rounded to {converted!r}. Annotate it as int | float, or pass a float")
+    return converted
 
 
 _SCALARS: dict[typing.Any, Serializer] = {
-    type(None): Serializer("None", frozenset({"null"}), lambda value: value is None),
-    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool)),
-    int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool)),
+    type(None): Serializer("None", frozenset({"null"}), lambda value: value is None, is_verbatim=True),
+    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool), is_verbatim=True),
+    int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool), is_verbatim=True),
     float: Serializer(
-        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool), _float, _float),
-    str: Serializer("str", frozenset({"text"}), lambda value: isinstance(value, str)),
-    datetime.datetime: _scalar(datetime.datetime, datetime.datetime.isoformat, _parse_datetime),
+        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool),
+        _write_float, _read_float, is_verbatim=True),
+    str: Serializer("str", frozenset({"string"}), lambda value: isinstance(value, str), is_verbatim=True),
+    datetime.datetime: _scalar(datetime.datetime, _format_datetime, _parse_datetime),
     datetime.date: _scalar(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
-    datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat),
-    datetime.timedelta: _scalar(datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float")),
+    # A time has no UTC offset in a zone with DST, and a float cannot hold the microseconds of a very long duration.
+    datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat, is_lossless=False),
+    datetime.timedelta: _scalar(
+        datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float"), is_lossless=False),
     decimal.Decimal: _scalar(decimal.Decimal, str, decimal.Decimal),
     uuid.UUID: _scalar(uuid.UUID, str, uuid.UUID),
     bytes: _scalar(bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, validate=True)),
 }
-#: What an annotation accepts, and what is made for it.
+#: For each annotation, the types that it accepts and the type that arrives.
 _ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
     list: (list, list), tuple: (tuple, tuple), set: (set, set), frozenset: (frozenset, frozenset),
     collections.abc.Sequence: ((list, tuple), list), collections.abc.Set: ((set, frozenset), frozenset),
@@ -136,182 +225,311 @@ _ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
 
 
 class SerializerFactory:
-    """Makes the shapes of types. `of` raises `TypeError` for one that cannot travel, with its place.
+    """Builds serializers from annotations. `of` raises `TypeError` for an unsupported annotation.
 
-    `is_loose`: only dataclasses and what is made of them are looked at. Anything else is passed on as it is.
+    - `is_raw`: for raw payloads. Only dataclasses and their contents are converted, and other values pass through.
+    - `is_result`: for return values, which cannot be retried. A reader ignores fields that a newer worker has added, and unannotated values
+      get the usual conversions of `json.dumps`.
     """
 
-    def __init__(self, *, is_loose: bool = False) -> None:
-        self.is_loose = is_loose
-        #: Those that may contain themselves.
-        self.records: dict[typing.Any, Serializer] = {}
+    def __init__(self, *, is_raw: bool = False, is_result: bool = False) -> None:
+        self.is_raw = is_raw
+        self.is_result = is_result
+        #: Lets a recursive type refer to its own serializer.
+        self._records: dict[typing.Any, Serializer] = {}
 
-    def of(self, kind: typing.Any, place: str) -> Serializer:
+    def of(self, kind: typing.Any, path: str) -> Serializer:
         from apus.context import Context
 
         origin, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
         if origin in (typing.Union, types.UnionType):
-            return self.union(arguments, place)
-        if dataclasses.is_dataclass(origin) and (self.is_loose or origin is not Context):
-            nothing = dataclasses.MISSING
-            return self.record(origin, {
-                field.name: field.default is nothing and field.default_factory is nothing for field in dataclasses.fields(origin) if field.init
-            }, place)
-        if self.is_loose:
-            return self.loose(kind, origin, arguments, place)
+            return self._union(arguments, path)
+        if dataclasses.is_dataclass(origin) and (self.is_raw or origin is not Context):
+            return self._records.get(origin) or _Record(self, origin, path).serializer
+        if self.is_raw:
+            return self._raw(kind, origin, arguments, path)
         if origin in (typing.Any, object) or isinstance(origin, typing.TypeVar):
-            return PASSTHROUGH
+            return PASSTHROUGH if self.is_result else _UNANNOTATED
         if origin in _SCALARS:
             return _SCALARS[origin]
         if origin in _ARRAYS:
-            return self.array(origin, arguments, place)
+            return self._array(origin, arguments, path)
         if origin in (dict, collections.abc.Mapping):
-            return self.mapping(arguments, place)
+            return self._mapping(arguments, path)
         if origin is typing.Literal and all(type(value) in (str, int, bool, type(None)) for value in arguments):
-            return self.choice(" or ".join(f"{value!r}" for value in arguments), arguments)
-        # Aliases, `NewType`, and what only says more of a type.
+            return _literal_serializer(arguments)
+        # Type aliases, `NewType` and qualifiers stand for the type that they wrap.
         inner = getattr(origin, "__value__", None) or getattr(origin, "__supertype__", None)
         if inner or getattr(origin, "__name__", "") in ("Annotated", "Required", "NotRequired", "ReadOnly"):
-            return self.of(inner or arguments[0], place)
-        if isinstance(origin, type) and (shape := self.special(origin, place)):
-            return shape
-        cure = "use `apus.current` in its place" if kind is Context else "a dataclass of what JSON has can"
-        raise TypeError(f"{place}: values of type {getattr(kind, '__name__', kind)} cannot travel: {cure}")
+            return self.of(inner or arguments[0], path)
+        if isinstance(origin, type) and (serializer := self._class(origin, path)):
+            return serializer
+        fix = "use `apus.current` instead" if kind is Context else "pass an id, or a dataclass with supported fields"
+        raise TypeError(f"{path}: values of type {getattr(kind, '__name__', kind)} cannot be serialized: {fix}")
 
-    def special(self, kind: typing.Any, place: str) -> Serializer | None:
+    def _class(self, kind: typing.Any, path: str) -> Serializer | None:
         if issubclass(kind, pathlib.PurePath):
             return _scalar(kind, os.fspath, kind)
         if issubclass(kind, enum.Enum) and all(type(member.value) in (str, int, float, bool, type(None)) for member in kind):
             values = [member.value for member in kind]
             name = f"{kind.__name__} ({' or '.join(map(repr, values)):.200})"
             return _scalar(kind, operator.attrgetter("value"), kind, [JSON_KINDS[type(value)] for value in values], name)
-        if typing.is_typeddict(kind):
-            return self.record(kind, {name: name in kind.__required_keys__ for name in kind.__annotations__}, place)
-        if issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
-            return self.record(kind, {name: name not in kind._field_defaults for name in kind._fields}, place)
-        if hasattr(kind, "model_validate_json"):
-            # Of pydantic.
-            return Serializer(
-                kind.__name__, frozenset({"object"}), lambda value: type(value) is kind,
-                lambda value, _: value.model_dump(mode="json", by_alias=True, round_trip=True),
-                lambda value, place: _construct(kind.model_validate_json, place, to_json(value)), frozenset(kind.model_fields))
-        return None
+        if typing.is_typeddict(kind) or issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
+            return self._records.get(kind) or _Record(self, kind, path).serializer
+        return _model_serializer(kind) if hasattr(kind, "model_validate_json") else None
 
-    def loose(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
+    def _raw(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         if kind in (int, str, bool, float):
             return _SCALARS[kind]
         if origin is list and arguments:
-            shape = self.array(list, arguments, place)
+            container = self._array(list, arguments, path)
         elif origin is dict and len(arguments) == 2:
-            shape = self.mapping((typing.Any, arguments[1]), place)
+            container = self._mapping((typing.Any, arguments[1]), path)
         else:
             return PASSTHROUGH
-        return Serializer("", ANY_JSON_KIND, read=lambda value, place: shape.load(value, place) if isinstance(value, origin) else value)
+        return Serializer("", ANY_JSON_KIND, read=lambda data, path: container.load(data, path) if isinstance(data, origin) else data)
 
-    def union(self, kinds: tuple[typing.Any, ...], place: str) -> Serializer:
-        if self.is_loose and (len(kinds) > 2 or type(None) not in kinds):
+    def _union(self, kinds: tuple[typing.Any, ...], path: str) -> Serializer:
+        if self.is_raw and (len(kinds) > 2 or type(None) not in kinds):
             return PASSTHROUGH
-        # What takes less comes first: 3 is a `float`, too, and an object may lack members that have defaults.
-        shapes = [_SCALARS[kind] if kind is type(None) else self.of(kind, place) for kind in kinds]
-        shapes.sort(key=lambda shape: (shape.name == "float", len(shape.members or ()), shape.name != "None"))
-        for index, shape in enumerate(shapes):
-            for other in [] if self.is_loose else shapes[:index]:
-                if shape.is_like(other):
-                    raise TypeError(f"{place}: JSON cannot tell {other.name} from {shape.name}: name one of them")
+        # The narrowest member goes first: 3 is also a valid float, and an object may omit fields that have defaults.
+        members = [_SCALARS[kind] if kind is type(None) else self.of(kind, path) for kind in kinds]
+        members.sort(key=lambda member: (member.name == "float", len(member.field_names or ()), member.name != "None"))
+        for index, member in enumerate(members):
+            for other in [] if self.is_raw else members[:index]:
+                if member.is_ambiguous_with(other):
+                    raise TypeError(f"{path}: JSON cannot distinguish {other.name} from {member.name}: annotate only one of them")
+        return _union_serializer(members)
 
-        def carry(way: str) -> Converter:
-            def carry(value: typing.Any, place: str) -> typing.Any:
-                inner: TypeError | None = None
-                for shape in shapes:
-                    try:
-                        return getattr(shape, way)(value, place)
-                    except Mismatch as misfit:
-                        # What is wrong within a value says more than that the value is.
-                        inner = inner if misfit.place == place else misfit
-                raise inner or Mismatch.wanted(name, value, place)
-
-            return carry
-
-        name, forms = " or ".join(shape.name for shape in shapes), frozenset().union(*(shape.forms for shape in shapes))
-        return Serializer(name, ANY_JSON_KIND if self.is_loose else forms, write=carry("dump"), read=carry("load"))
-
-    @staticmethod
-    def choice(name: str, values: tuple[typing.Any, ...]) -> Serializer:
-        def carry(value: typing.Any, place: str) -> typing.Any:
-            # Of equal values, such as `True` and 1, the type counts.
-            if not any(type(value) is type(one) and value == one for one in values):
-                raise Mismatch.wanted(name, value, place)
-            return value
-
-        return Serializer(name, frozenset(JSON_KINDS[type(value)] for value in values), write=carry, read=carry)
-
-    def array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
-        accepted, made = _ARRAYS[origin]
+    def _array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
+        accepted, constructor = _ARRAYS[origin]
         is_fixed = origin is tuple and bool(arguments) and arguments[-1] is not Ellipsis
-        shapes = [self.of(kind, f"{place}[{index if is_fixed else '...'}]")
-                  for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
+        elements = [self.of(kind, f"{path}[{index if is_fixed else '...'}]")
+                    for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
 
-        def each(way: str, values: typing.Any, place: str) -> list[typing.Any]:
-            if is_fixed and len(values) != len(shapes):
-                raise Mismatch(place, f"must have {len(shapes)} elements, got {len(values)}")
-            return [getattr(shapes[index if is_fixed else 0], way)(value, f"{place}[{index}]") for index, value in enumerate(values)]
+        def convert(method: str, values: typing.Any, path: str) -> list[typing.Any]:
+            if is_fixed and len(values) != len(elements):
+                raise Mismatch(path, f"must have {len(elements)} elements, got {len(values)}")
+            return [getattr(elements[index if is_fixed else 0], method)(value, f"{path}[{index}]") for index, value in enumerate(values)]
 
-        def write(value: typing.Any, place: str) -> list[typing.Any]:
-            values = each("dump", value, place)
-            # Each process has an order of its own for sets, and the same request has to read the same.
-            return sorted(values, key=json.dumps) if isinstance(value, (set, frozenset)) else values
+        def write(value: typing.Any, path: str) -> list[typing.Any]:
+            data = convert("dump", value, path)
+            if not isinstance(value, (set, frozenset)):
+                return data
+            if not self.is_result and any(isinstance(item, tuple) for item in data):
+                raise Mismatch(path, "its tuples would arrive as lists, which a set cannot hold. Annotate them, as in set[tuple[int, int]]")
+            # The order of a set differs between processes, and an idempotency key needs equal calls to have equal payloads.
+            return sorted(data, key=lambda item: json.dumps(item, default=repr))
 
         return Serializer(
             origin.__name__, frozenset({"array"}), lambda value: isinstance(value, accepted), write,
-            lambda value, place: made(each("load", value, place)))
+            lambda data, path: constructor(convert("load", data, path)))
 
-    def mapping(self, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
-        key, element = (self.of(kind, f"{place}[...]") for kind in arguments or (typing.Any, typing.Any))
-        is_text = key is PASSTHROUGH or key.forms == {"text"}
-        if not is_text and key.forms & {"text", "array", "object"}:
-            raise TypeError(f"{place}: keys of JSON are texts, and {key.name} is more than that")
+    def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
+        keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
+        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.forms == {"string"}
+        if not has_string_keys and keys.forms & {"string", "array", "object"}:
+            raise TypeError(f"{path}: {keys.name} cannot be the key of a JSON object: use one scalar type, or a list of pairs")
 
-        def write(value: typing.Any, place: str) -> dict[typing.Any, typing.Any]:
-            keys = [key.dump(name, f"{place}: the key {name!a:.80}") for name in value]
-            return {name if is_text else json.dumps(name): element.dump(inner, f"{place}.{name}") for name, inner in zip(keys, value.values())}
+        def write(value: typing.Any, path: str) -> dict[typing.Any, typing.Any]:
+            if keys is _UNANNOTATED:
+                _write_unannotated(dict.fromkeys(value), path)
+            names = [keys.dump(key, f"{path}: the key {key!a:.80}") for key in value]
+            return {name if has_string_keys else json.dumps(name): items.dump(item, f"{path}.{name}") for name, item in zip(names, value.values())}
 
-        def read(value: dict[str, typing.Any], place: str) -> dict[typing.Any, typing.Any]:
-            return {key.load(name if is_text else json.loads(name), f"{place}: the key {name!a:.80}"): element.load(inner, f"{place}.{name}")
-                    for name, inner in value.items()}
+        def read_key(name: str, path: str) -> typing.Any:
+            try:
+                return keys.load(name if has_string_keys else json.loads(name), path)
+            except ValueError:
+                raise Mismatch.expected(keys.name, name, path) from None
 
-        return Serializer("dict", frozenset({"object"}), lambda value: isinstance(value, collections.abc.Mapping), write, read)
+        def read(data: dict[str, typing.Any], path: str) -> dict[typing.Any, typing.Any]:
+            # A workflow step may take the model that another step returned as a dict.
+            return {read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
+                    for name, item in data.items() if name != UNSET_MEMBER}
 
-    def record(self, kind: typing.Any, members: dict[str, bool], place: str) -> Serializer:
-        """`members`: which of them are required."""
-        if kind in self.records:
-            return self.records[kind]
-        is_dict = typing.is_typeddict(kind)
-        shapes: dict[str, Serializer] = {}
-
-        def each(way: str, value: dict[str, typing.Any], place: str) -> dict[str, typing.Any]:
-            said = [f"{place}.{name} is missing" for name, is_required in members.items() if is_required and name not in value]
-            said += [f"{place} has no field {name!r}" for name in sorted(set(value) - set(members))]
-            if said:
-                raise Mismatch(place, "; ".join(said))
-            return {name: getattr(shapes[name], way)(inner, f"{place}.{name}") for name, inner in value.items()}
-
-        shape = self.records[kind] = Serializer(
-            kind.__name__, frozenset({"object"}), lambda value: type(value) is (dict if is_dict else kind),
-            lambda value, place: each("dump", value if is_dict else {name: getattr(value, name) for name in members}, place),
-            lambda value, place: (kind if self.is_loose else functools.partial(_construct, kind, place))(**each("load", value, place)),
-            frozenset(members))
-        hints = typing.get_type_hints(kind, include_extras=is_dict)
-        if is_dict:
-            # Python does not see it where annotations are texts.
-            said = {name: getattr(typing.get_origin(hints[name]), "__name__", "") for name in members}
-            members |= {name: word == "Required" for name, word in said.items() if word in ("Required", "NotRequired")}
-        shapes |= {name: self.of(hints[name], f"{place}.{name}") for name in members}
-        return shape
+        return Serializer("dict", _JSON_OBJECT, lambda value: isinstance(value, collections.abc.Mapping), write, read)
 
 
-def _construct(make: collections.abc.Callable[..., A], place: str, *arguments: typing.Any, **members: typing.Any) -> A:
-    """What a class of the user makes, which may have reasons of its own to refuse."""
-    try:
-        return make(*arguments, **members)
-    except ValueError as error:
-        raise Mismatch(place, f"{error}") from None
+def _literal_serializer(values: tuple[typing.Any, ...]) -> Serializer:
+    name = " or ".join(f"{value!r}" for value in values)
+
+    def accepts(value: typing.Any) -> bool:
+        # `True == 1`, so the type is compared too.
+        return any(type(value) is type(allowed) and value == allowed for allowed in values)
+
+    def read(data: typing.Any, path: str) -> typing.Any:
+        if not accepts(data):
+            raise Mismatch.expected(name, data, path)
+        return data
+
+    return Serializer(name, frozenset(JSON_KINDS[type(value)] for value in values), accepts, read=read, is_verbatim=True)
+
+
+def _union_serializer(members: list[Serializer]) -> Serializer:
+    name = " or ".join(member.name for member in members)
+    has_several_records = sum(member.field_names is not None for member in members) > 1
+    has_model = any(isinstance(member, _ModelSerializer) for member in members)
+    # Only records and models can read the JSON of another member.
+    needs_round_trip = has_several_records or has_model and sum(member.name != "None" for member in members) > 1
+
+    def load_member(member: Serializer, data: typing.Any, path: str) -> typing.Any:
+        # A member that ignores unknown keys must not claim the object of another member, which may exist only in newer code.
+        if has_several_records and isinstance(data, dict) and (unknown := member.unknown_keys(data)):
+            raise Mismatch(path, f"{path} has no field {min(unknown)!r}")
+        return member.load(data, path)
+
+    def first_match(
+        candidates: list[Serializer], convert: collections.abc.Callable[[Serializer, typing.Any, str], typing.Any], value: typing.Any, path: str,
+    ) -> typing.Any:
+        errors = []
+        for member in candidates:
+            try:
+                return convert(member, value, path)
+            except Mismatch as error:
+                errors.append((member.name, error))
+        if len(errors) > 1:
+            raise Mismatch(path, f"{path} matches no member of its union. " + ". ".join(f"As {member}: {error}" for member, error in errors))
+        raise errors[0][1] if errors else Mismatch.expected(name, value, path)
+
+    def read(data: typing.Any, path: str) -> typing.Any:
+        return first_match([member for member in members if member.can_load(data)], load_member, data, path)
+
+    def write(value: typing.Any, path: str) -> typing.Any:
+        data = first_match([member for member in members if member.accepts(value)], Serializer.dump, value, path)
+        return _verified(read, value, data, path) if needs_round_trip or data is None and value is not None else data
+
+    return (_ModelSerializer if has_model else Serializer)(
+        name, frozenset().union(*(member.forms for member in members)),
+        lambda value: any(member.accepts(value) for member in members), write, read)
+
+
+def _model_serializer(kind: typing.Any) -> Serializer:
+    def read(data: typing.Any, path: str) -> typing.Any:
+        try:
+            return load_model(kind, data)
+        except ValueError as error:
+            raise Mismatch(path, f"{error}") from None
+
+    def write(model: typing.Any, path: str) -> typing.Any:
+        try:
+            for data in model_encodings(model, path):
+                try:
+                    return _verified(read, model, data, path)
+                except (Mismatch, NotJSON) as error:
+                    failure = error
+        except ValueError as error:
+            raise Mismatch(path, f"{error}") from None
+        raise failure
+
+    return _ModelSerializer(
+        kind.__name__, _JSON_OBJECT, lambda value: type(value) is kind, write, read,
+        field_names=frozenset(kind.model_fields), unknown_keys=functools.partial(unknown_model_keys, kind))
+
+
+class _Record:
+    """Converts a dataclass, `TypedDict` or `NamedTuple` to and from a JSON object."""
+
+    def __init__(self, factory: SerializerFactory, kind: typing.Any, path: str) -> None:
+        self.factory = factory
+        self.kind = kind
+        self.is_dict = typing.is_typeddict(kind)
+        self.hints = typing.get_type_hints(kind, include_extras=self.is_dict)
+        #: The constructor's parameters, and whether each is required.
+        self.parameters = self._find_parameters()
+        fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) and not factory.is_raw else ()
+        self.non_init_fields = {field.name: field for field in fields if not field.init}
+        self.has_custom_construction = bool(fields) and self._detect_custom_construction()
+        self.serializer = factory._records[kind] = Serializer(
+            kind.__name__, _JSON_OBJECT, lambda value: type(value) is (dict if self.is_dict else kind), self.write, self.read,
+            field_names=frozenset(self.parameters), unknown_keys=self.unknown_keys)
+        self.serializers = {name: factory.of(self.hints.get(name, typing.Any), f"{path}.{name}") for name in self.parameters}
+
+    def _find_parameters(self) -> dict[str, bool]:
+        kind = self.kind
+        if self.is_dict:
+            # `__required_keys__` misses these qualifiers in string annotations.
+            qualifiers = {name: getattr(typing.get_origin(hint), "__name__", "") for name, hint in self.hints.items()}
+            return {name: word == "Required" or word != "NotRequired" and name in kind.__required_keys__ for name, word in qualifiers.items()}
+        if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+            return {name: name not in kind._field_defaults for name in kind._fields}
+        return {field.name: field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+                for field in dataclasses.fields(kind) if field.init}
+
+    def _detect_custom_construction(self) -> bool:
+        """Whether constructing the dataclass may do more than store its arguments."""
+        kind = self.kind
+        attributes = [vars(base).get(name) for base in kind.__mro__ for name in self.parameters]
+        return (
+            hasattr(kind, "__post_init__") or len(kind.__dataclass_fields__) != len(self.parameters)
+            or getattr(getattr(kind.__init__, "__code__", None), "co_filename", "") != "<string>"
+            or kind.__setattr__ is not object.__setattr__ and not kind.__dataclass_params__.frozen
+            or any(hasattr(attribute, "__set__") and not isinstance(attribute, types.MemberDescriptorType) for attribute in attributes))
+
+    def unknown_keys(self, data: dict[str, typing.Any]) -> set[str]:
+        return {key for key in data if key not in self.parameters and key not in self.non_init_fields and key != UNSET_MEMBER}
+
+    def _check_keys(self, data: dict[str, typing.Any], path: str, *, allows_unknown: bool) -> None:
+        if data.keys() == self.parameters.keys():
+            return
+        problems = [f"{path}.{name} is missing" for name, is_required in self.parameters.items() if is_required and name not in data]
+        problems += [] if allows_unknown else [f"{path} has no field {name!r}" for name in sorted(self.unknown_keys(data), key=str)]
+        if problems:
+            raise Mismatch(path, "; ".join(problems))
+
+    def _field_serializer(self, name: str, path: str) -> Serializer:
+        """Built on first use for `init=False` fields, which may have any type as long as the constructor recreates them."""
+        if name in self.serializers:
+            return self.serializers[name]
+        try:
+            # A separate factory, because a failure leaves incomplete serializers behind.
+            self.serializers[name] = SerializerFactory(is_result=self.factory.is_result).of(self.hints[name], f"{path}.{name}")
+        except TypeError as error:
+            raise Mismatch(path, f"{error}. If the field is only a cache, mark it with compare=False") from None
+        return self.serializers[name]
+
+    def write(self, value: typing.Any, path: str) -> dict[str, typing.Any]:
+        if self.is_dict:
+            self._check_keys(value, path, allows_unknown=False)
+            return {name: self.serializers[name].dump(item, f"{path}.{name}") for name, item in value.items() if name != UNSET_MEMBER}
+        data = {name: self.serializers[name].dump(getattr(value, name), f"{path}.{name}") for name in self.parameters}
+        if self.non_init_fields:
+            data |= self._write_non_init_fields(value, _reload(self.read, data, path), path)
+        has_other_attributes = len(getattr(value, "__dict__", ())) > len(data)
+        return _verified(self.read, value, data, path) if self.has_custom_construction or has_other_attributes else data
+
+    def _write_non_init_fields(self, value: typing.Any, copy: typing.Any, path: str) -> dict[str, typing.Any]:
+        """Only those that the constructor does not recreate, because earlier releases reject a payload that has one."""
+        data = {}
+        for name, field in self.non_init_fields.items():
+            item = getattr(value, name, ABSENT)
+            # With `compare=False`, a field may be a cache of any type, or a reference back to the parent object.
+            if item is ABSENT or not field.compare and dataclasses.is_dataclass(item):
+                continue
+            differs = not is_exact_copy(item, getattr(copy, name, ABSENT))
+            # A factory that reads the clock, such as `date.today`, agrees with the copy now but not in the worker.
+            may_vary = field.default_factory is not dataclasses.MISSING and isinstance(item, (str, int, float, datetime.date)) and bool(item)
+            if not differs and not may_vary:
+                continue
+            with contextlib.suppress(*([Mismatch, NotJSON] if not differs or not field.compare else [])):
+                dumped = self._field_serializer(name, path).dump(item, f"{path}.{name}")
+                to_json(dumped, f"{path}.{name}")
+                data[name] = dumped
+        return data
+
+    def read(self, data: dict[str, typing.Any], path: str) -> typing.Any:
+        self._check_keys(data, path, allows_unknown=self.factory.is_result)
+        arguments = {name: self.serializers[name].load(item, f"{path}.{name}") for name, item in data.items() if name in self.parameters}
+        try:
+            value = self.kind(**(aliased_arguments(self.kind, arguments) if "__pydantic_fields__" in vars(self.kind) and not self.factory.is_raw
+                                 else arguments))
+        except ValueError as error:
+            # For a raw payload, the error counts as one of the task function.
+            if self.factory.is_raw:
+                raise
+            raise Mismatch(path, f"{error}") from None
+        for name in self.non_init_fields:
+            if name in data:
+                # This also works for a frozen dataclass.
+                object.__setattr__(value, name, self._field_serializer(name, path).load(data[name], f"{path}.{name}"))
+        return value
