@@ -44,14 +44,21 @@ class Putting(Handler):
     def do_PUT(self):
         self.answer()
 
+    def do_GET(self):
+        body = b'{"apps": []}'
+        self.send_response(200)
+        self.send_header("Content-Length", f"{len(body)}")
+        self.end_headers()
+        self.wfile.write(body)
 
-def declare(folder, source, *arguments, url="http://127.0.0.1:1", file="shop/tasks.py", module="shop.*", command="declare"):
+
+def declare(folder, source, *arguments, url="http://127.0.0.1:1", file="shop/tasks.py", module="shop.*", command="declare", **variables):
     """What it says, and its exit code."""
     (folder / file).parent.mkdir(exist_ok=True)
     (folder / file).write_text(source)
     done = subprocess.run(
         [sys.executable, "-B", "-m", "apus", command, module, *arguments], cwd=folder, capture_output=True, text=True, timeout=120, check=False,
-        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}:{folder}", "APUS_URL": url})
+        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}:{folder}", "APUS_URL": url} | variables)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -65,9 +72,9 @@ def test_what_is_sent_and_shown(tmp_path):
     assert (code, said.splitlines()) == (0, [
         "added    type      resize   queue=images timeout=60 max_retries=5 retry=exponential",
         "added    schedule  report   0 6 * * 1-5 Europe/Zurich catch_up=one",
-        "changed  queue     images   concurrency=4 rate_limit=10  (set by hand or by another app, which goes before)",
+        "changed  queue     images   concurrency=4 rate_limit=10  (overridden by an operator or another app)",
         "removed  schedule  nightly",
-        "shop: 2 added, 1 changed, 1 removed, 2 as before. This was a trial: nothing was changed"])
+        "shop: 2 added, 1 changed, 1 removed, 2 unchanged. Dry run: nothing was changed"])
 
 
 def test_what_cannot_be_declared(tmp_path):
@@ -76,32 +83,32 @@ def test_what_cannot_be_declared(tmp_path):
 def rotate(photo: str) -> None: pass
 """
     for source, code, message in [
-        (other, 78, "the queue 'images' has other limits at 'rotate' than before"),
+        (other, 78, "the queue 'images' has different limits at 'rotate' than elsewhere"),
         ("import nothing_like_it", 78, "No module named 'nothing_like_it'"),
-        ("import apus\n@apus.task\ndef f(n: 'Missing'): pass", 78, "f: an annotation cannot be read when the program runs: name 'Missing'"),
-        ("x = 1", 78, "no function has @apus.task"), (SHOP, 75, "no node answers: 127.0.0.1:1"),
+        ("import apus\n@apus.task\ndef f(n: 'Missing'): pass", 78, "f: an annotation cannot be resolved at run time: name 'Missing'"),
+        ("x = 1", 78, "no function has @apus.task"), (SHOP, 75, "no node responds: 127.0.0.1:1"),
     ]:
         said = declare(tmp_path, source, "--timeout", "0.1")
         assert said[0] == code and message in said[1], said
     with Stranger((404, b'{"status": 404, "detail": "no such route"}')) as stranger:
         stranger.RequestHandlerClass = Putting
         said = declare(tmp_path, SHOP, url=stranger.url)
-    assert said[0] == 78 and "these nodes do not know apps yet: upgrade them first" in said[1], said
+    assert said[0] == 78 and "these nodes do not support apps yet: upgrade them first" in said[1], said
 
 
 def test_a_deploy(tmp_path, node):
     """A schedule that has left the code is gone, and what an operator has set stays."""
     code, said = declare(tmp_path, SHOP, url=node.url)
-    assert code == 0 and said.splitlines()[-1] == "shop: 8 added, 0 as before", said
+    assert code == 0 and said.splitlines()[-1] == "shop: 8 added, 0 unchanged", said
     assert node.ask("GET", "/api/schedules/report")["task"]["task_type"] == "Report"
     node.ask("PATCH", "/api/queues/images", {"concurrency": 7})
     again = declare(tmp_path, SHOP, url=node.url)
-    assert again == (0, "shop: nothing has changed, 8 as before\n")
+    assert again == (0, "shop: no changes, 8 unchanged\n")
     later = SHOP.replace('schedule=apus.cron("0 6 * * 1-5", "Europe/Zurich", catch_up="one"), ', "").replace("rate_limit=10", "rate_limit=20")
     trial = declare(tmp_path, later, "--dry-run", url=node.url)
     code, said = declare(tmp_path, later, url=node.url)
-    assert trial == (0, said.rstrip() + ". This was a trial: nothing was changed\n")
-    assert code == 0 and said.splitlines()[1:] == ["removed  schedule  report", "shop: 1 changed, 1 removed, 6 as before"], said
+    assert trial == (0, said.rstrip() + ". Dry run: nothing was changed\n")
+    assert code == 0 and said.splitlines()[1:] == ["removed  schedule  report", "shop: 1 changed, 1 removed, 6 unchanged"], said
     assert "changed  queue" in said and "rate_limit=20" in said
     schedules = node.ask("GET", "/api/schedules")["schedules"]
     images = next(queue for queue in node.ask("GET", "/api/queues")["queues"] if queue["name"] == "images")
@@ -121,7 +128,7 @@ def test_two_projects_with_one_name(tmp_path, node):
     code, said = declare(tmp_path, other, url=node.url, file="bank/other.py", module="bank.other")
     assert code == 78 and "types/one would be removed" in said and "--app bank" in said, said
     code, said = declare(tmp_path, other, "--app", "bank", url=node.url, file="bank/other.py", module="bank.other")
-    assert code == 0 and said.endswith("bank: 1 added, 1 removed, 0 as before\n"), said
+    assert code == 0 and said.endswith("bank: 1 added, 1 removed, 0 unchanged\n"), said
 
 
 def test_a_reason_is_said_once(tmp_path, node):

@@ -1,51 +1,49 @@
-"""`python -m apus check`: shows what the code says, and what a declaration would change. No function runs."""
+"""`python -m apus check`: validates and lists the task functions, and shows what `declare` would change. It runs no task."""
 
 from __future__ import annotations
 
 import argparse
 import sys
-import traceback
 import typing
 
 import apus
-from apus import declare, modules
+from apus import declare
 from apus.registry import default_registry
+from apus.scheduling import named_schedules
 
 
 def add(parser: argparse.ArgumentParser) -> None:
+    """Adds the command's arguments to a parser."""
     parser.description = (
-        "Imports the modules, and shows each type of tasks, its policy and when it fires next. With a node, also what `declare` would change.")
-    parser.add_argument("modules", nargs="+", metavar="MODULE", help="as of `declare`")
-    parser.add_argument("--app", metavar="NAME", help="as of `declare`")
+        "Imports the modules, validates their options, and lists each task type with its policy and schedules. With a node, it also shows "
+        "what `declare` would change.")
+    parser.add_argument("modules", nargs="+", metavar="MODULE", help="as for `declare`")
+    parser.add_argument("--app", metavar="NAME", help="as for `declare`")
     parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to compare with (APUS_URL)")
-    parser.add_argument("--timeout", type=float, default=5, metavar="S", help="how long to wait for a node that answers (5)")
+    parser.add_argument("--timeout", type=float, default=5, metavar="S", help="seconds to wait for a node to respond (5)")
     parser.set_defaults(run=run, dry_run=True)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Exit codes are those of `declare`: 78 if the code cannot be imported, or contradicts itself."""
+    """Returns an exit code of `declare`: 78 if the code cannot be imported, or a node would reject its declaration."""
+    # Imported here, because it loads `apus.testing`, which the other commands do not need.
+    from apus.validation import find_problems
+
     try:
-        left = modules.load(options.modules)
-        draft = declare.read(default_registry)
-    except (modules.NotFound, ValueError) as error:
-        return _complain(f"{error}")
-    except Exception:  # noqa: BLE001  Whatever the modules raise.
-        return _complain(f"the code cannot be imported\n{traceback.format_exc()}")
+        declaration, fork_hazards = declare.load(options.modules)
+    except ValueError as error:
+        return _fail([f"{error}"])
+    if problems := list(find_problems(declaration)):
+        return _fail(problems)
     client = _client(options)
-    rows = [("type", "runs in", "policy", "fires")]
-    for name, definition in sorted(default_registry.definitions.items()):
-        if name == definition.name:
-            rows.append((name, _place(definition), declare._summary(draft["types"][name]) or "-", _firing(definition, client)))
-    widths = [max(len(row[column]) for row in rows) for column in range(3)]
-    for row in rows:
-        print("  ".join([*(cell.ljust(width) for cell, width in zip(row, widths)), row[3]]).rstrip())
-    for reason in left:
-        print(f"{reason}: each process of a worker imports for itself, which takes time and memory")
+    print("\n".join(declare.format_table(_rows(declaration, _next_firings(client) if declaration["schedules"] else {}))))
+    for hazard in fork_hazards:
+        print(f"{hazard}: each process of a worker must import the modules itself, which takes time and memory")
     if not client:
-        print("no node is named by --node or APUS_URL, so this was not compared with a cluster")
+        print("neither --node nor APUS_URL names a node, so the code was not compared with a cluster")
         return 0
     if not declare.app_of(options):
-        print("these modules are in no package, so --app NAME is needed to compare them with what the cluster knows of an app")
+        print("these modules are in no package, so --app NAME is needed to compare them with the app's current declaration")
         return 0
     return declare.run(options)
 
@@ -57,23 +55,34 @@ def _client(options: argparse.Namespace) -> apus.Client | None:
         return None
 
 
-def _place(definition: apus.Definition) -> str:
-    place = "loop" if definition.is_async else "thread" if definition.runs == "thread" else "process"
-    return f"{place}, {definition.chunk} at once" if definition.chunk else place
-
-
-def _firing(definition: apus.Definition, client: apus.Client | None) -> str:
-    """When; and the next time, which the cluster knows once the schedule is declared."""
-    if not definition.schedule:
-        return "-"
-    when = declare._summary(typing.cast("dict[str, typing.Any]", definition.schedule | {"task": {}}))
+def _next_firings(client: apus.Client | None) -> dict[str, typing.Any]:
+    """The next firing time of each schedule that is already declared."""
     try:
-        known = client.call("GET", f"/api/schedules/{declare._name(definition.name)}") if client else {}
+        schedules = client.call("GET", "/api/schedules")["schedules"] if client else []
     except (apus.Refused, apus.Unavailable):
-        known = {}
-    return f"{when}, next at {known['next'][0]}" if known.get("next") else when
+        return {}
+    return {schedule["name"]: schedule["next"][0] for schedule in schedules if schedule.get("next")}
 
 
-def _complain(reason: str) -> int:
-    print(f"python -m apus check: {reason}", file=sys.stderr)
-    return declare._WRONG
+def _rows(declaration: declare.Declaration, next_firings: dict[str, typing.Any]) -> list[tuple[str, str, str, str]]:
+    """One row for each function, and one more for each additional schedule."""
+    rows = [("type", "runs in", "policy", "fires")]
+    for task_type, definition in sorted(default_registry.definitions.items()):
+        if task_type != definition.name:
+            continue
+        firings = [declare.summarize(schedule) + (f", next at {next_firings[name]}" if name in next_firings else "")
+                   for name, schedule in named_schedules(definition)] or ["-"]
+        rows.append((task_type, _executor(definition), declare.summarize(declaration["types"][task_type]) or "-", firings[0]))
+        rows += [("", "", "", firing) for firing in firings[1:]]
+    return rows
+
+
+def _executor(definition: apus.Definition) -> str:
+    executor = "loop" if definition.is_async else "thread" if definition.runs == "thread" else "process"
+    return f"{executor}, {definition.chunk} at once" if definition.chunk else executor
+
+
+def _fail(problems: list[str]) -> int:
+    for problem in problems:
+        print(f"python -m apus check: {problem}", file=sys.stderr)
+    return declare.EXIT_INVALID

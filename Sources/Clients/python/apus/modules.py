@@ -1,8 +1,9 @@
-"""The modules that a worker is given: by name, as a file, or by a pattern."""
+"""Imports the modules that a command is given by name, file path or pattern."""
 
 from __future__ import annotations
 
 import collections.abc
+import contextlib
 import importlib
 import importlib.util
 import os
@@ -10,88 +11,113 @@ import pathlib
 import stat
 import sys
 import threading
+import traceback
 
 from apus.forks import fork_guard
 
 
 class NotFound(Exception):
-    """No module has such a name."""
+    """The modules cannot be loaded as they were named. The message is complete, and needs no traceback."""
 
 
-def names(wanted: str) -> list[str]:
-    """`shop.tasks`, `shop/tasks.py`, or `shop.*`: each module `tasks` below `shop`."""
-    if wanted.endswith(".py") or "/" in wanted:
-        return [_name_of_file(pathlib.Path(wanted))]
-    if not wanted.endswith(".*"):
-        return [wanted]
-    package = wanted[:-2]
+def names(pattern: str) -> list[str]:
+    """Resolves `shop.tasks`, `shop/tasks.py`, or `shop.*` (every module named `tasks` below `shop`) to module names."""
+    if pattern.endswith(".py") or "/" in pattern:
+        return [_module_name(pathlib.Path(pattern))]
+    if not pattern.endswith(".*"):
+        return [pattern]
+    package = pattern[:-2]
     try:
         spec = importlib.util.find_spec(package)
     except ModuleNotFoundError:
         spec = None
     if spec is None or not spec.submodule_search_locations:
-        raise NotFound(f"{wanted!r}: there is no package {package!r} {_where()}")
-    found = sorted({name for place in spec.submodule_search_locations for name in _tasks_below(pathlib.Path(place), package)})
+        raise NotFound(f"{pattern!r}: there is no package {package!r} {_search_path()}")
+    found = sorted({name for path in spec.submodule_search_locations for name in _task_modules(pathlib.Path(path), package)})
     if not found:
-        raise NotFound(f"{wanted!r}: no module below {package!r} is called 'tasks'")
+        raise NotFound(f"{pattern!r}: no module below {package!r} is called 'tasks'")
     return found
 
 
-def _where() -> str:
-    return f"in {os.getcwd()}, nor where else Python looks for modules (PYTHONPATH)"
+def _search_path() -> str:
+    return f"in {os.getcwd()} or on the module search path (PYTHONPATH)"
 
 
-def _tasks_below(folder: pathlib.Path, package: str) -> collections.abc.Iterator[str]:
-    for file in folder.rglob("tasks.py"):
-        yield ".".join([package, *file.relative_to(folder).parts[:-1], "tasks"])
-    for file in folder.rglob("tasks/__init__.py"):
-        yield ".".join([package, *file.relative_to(folder).parts[:-1]])
+def _task_modules(directory: pathlib.Path, package: str) -> collections.abc.Iterator[str]:
+    for file in directory.rglob("tasks.py"):
+        yield ".".join([package, *file.relative_to(directory).parts[:-1], "tasks"])
+    for file in directory.rglob("tasks/__init__.py"):
+        yield ".".join([package, *file.relative_to(directory).parts[:-1]])
 
 
-def _name_of_file(file: pathlib.Path) -> str:
-    """Python has to find it by its name, so that it is imported once, whoever else imports it."""
+def _module_name(file: pathlib.Path) -> str:
+    """The name under which other modules import the file, so that it is not imported twice."""
     if not file.is_file():
         raise NotFound(f"there is no file {file}")
     file = file.resolve()
-    folder = file.parent.parent if file.name == "__init__.py" else file.parent
+    directory = file.parent.parent if file.name == "__init__.py" else file.parent
     name = file.parent.name if file.name == "__init__.py" else file.stem
-    for place in map(pathlib.Path, sys.path):
-        if folder.is_relative_to(place.resolve()):
-            parts = [*folder.relative_to(place.resolve()).parts, name]
+    for root in map(pathlib.Path, sys.path):
+        if directory.is_relative_to(root.resolve()):
+            parts = [*directory.relative_to(root.resolve()).parts, name]
             if all(part.isidentifier() for part in parts):
                 return ".".join(parts)
-    sys.path.insert(0, str(folder))
+    sys.path.insert(0, str(directory))
     return name
 
 
-def load(wanted: collections.abc.Iterable[str]) -> list[str]:
-    """Imports them. Returns what makes a copy of this process unsafe, with the module that has left it."""
-    left: list[str] = []
-    known = set(_opened())
-    for name in dict.fromkeys(name for pattern in wanted for name in names(pattern)):
+def load(patterns: collections.abc.Iterable[str]) -> list[str]:
+    """Imports the modules. Returns a description of each thread or socket that one of them left open, which makes forking unsafe."""
+    hazards: list[str] = []
+    known = set(_open_resources())
+    for name in dict.fromkeys(name for pattern in patterns for name in _resolve(pattern)):
         try:
-            importlib.import_module(name)
+            with _django_hint():
+                importlib.import_module(name)
         except ModuleNotFoundError as error:
             if error.name and (name == error.name or name.startswith(f"{error.name}.")):
-                raise NotFound(f"there is no module {error.name!r} {_where()}") from None
+                raise NotFound(f"there is no module {error.name!r} {_search_path()}") from None
             raise
-        opened = _opened()
-        left += [f"{name} has left {what}" for key, what in opened.items() if key not in known]
+        opened = _open_resources()
+        hazards += [f"{name} has left {description}" for key, description in opened.items() if key not in known]
         known.update(opened)
-    return left
+    return hazards
 
 
-def _opened() -> dict[object, str]:
-    """Threads and sockets of this process: in a copy the former are missing, and the latter are shared."""
+def _resolve(pattern: str) -> list[str]:
+    # Resolving `shop.orders.*` imports `shop`.
+    with _django_hint():
+        return names(pattern)
+
+
+@contextlib.contextmanager
+def _django_hint() -> collections.abc.Iterator[None]:
+    """Explains the errors that Django raises when a module is imported before `django.setup()`."""
+    try:
+        yield
+    except Exception as error:
+        exceptions, registry = sys.modules.get("django.core.exceptions"), sys.modules.get("django.apps")
+        if not exceptions or not isinstance(error, (exceptions.AppRegistryNotReady, exceptions.ImproperlyConfigured)):
+            raise
+        if registry and registry.apps.ready:
+            raise
+        raise NotFound(
+            f"the code cannot be imported\n{traceback.format_exc()}"
+            "Django is not set up. Use `manage.py apus_worker`, `apus_declare` or `apus_check`, or set DJANGO_SETTINGS_MODULE and "
+            "name the module `apus.django_tasks` first: it sets up Django, and imports the `tasks` module of each installed app") from error
+
+
+def _open_resources() -> dict[object, str]:
+    """The threads and sockets of this process. A forked child would lack the threads, and share the sockets."""
     found: dict[object, str] = {
         thread: f"a thread ({thread.name!r})" for thread in threading.enumerate() if thread is not threading.main_thread()}
-    # Those of clients are closed in each copy.
-    ours = {opened.fileno() for opened in fork_guard.sockets}
+    # The library closes the sockets of its own clients after a fork.
+    client_sockets = {opened.fileno() for opened in fork_guard.sockets}
     for entry in os.listdir("/dev/fd"):
         try:
             status = os.fstat(int(entry))
         except OSError:
             continue
-        if stat.S_ISSOCK(status.st_mode) and int(entry) not in ours:
+        if stat.S_ISSOCK(status.st_mode) and int(entry) not in client_sockets:
             found[status.st_ino, status.st_dev] = f"a connection open (descriptor {entry})"
     return found
