@@ -152,13 +152,13 @@ def test_what_no_node_would_take_is_refused_in_the_transaction(shop):
         # More than one turn of a relay takes.
         for _ in range(5):
             shop.add(cursor, "x" * ((1 << 20) - 2))
-        with pytest.raises(apus.Refused, match="1048576 bytes as JSON, this one has 1048577"):
+        with pytest.raises(apus.Refused, match="1048577 bytes as JSON, and the limit is 1048576"):
             shop.add(cursor, "x" * ((1 << 20) - 1))
         with pytest.raises(apus.Refused, match="payload.when is of type object"):
             shop.add(cursor, {"when": object()})
-        with pytest.raises(TypeError, match="ordering_key must be a text"):
+        with pytest.raises(TypeError, match="ordering_key must be a string"):
             shop.add(cursor, 1, ordering_key=7)
-        with pytest.raises(TypeError, match="takes a cursor"):
+        with pytest.raises(TypeError, match="does not support str"):
             shop.client.submit_in("outbox.invoice", "forgotten")
     assert shop.relay.drain() == 0 and len(listed(shop.node, shop.queue)) == 5
 
@@ -207,8 +207,8 @@ def test_a_row_without_room_holds_up_its_key_alone(shop):
 
 
 def test_a_key_with_many_rows_lets_others_pass(shop, monkeypatch):
-    monkeypatch.setattr("apus.relay._ROWS_AT_ONCE", 5)
-    monkeypatch.setattr("apus.relay._TURN", 0)
+    monkeypatch.setattr("apus.relay._MAX_ROWS_PER_PASS", 5)
+    monkeypatch.setattr("apus.relay._PASS_SECONDS", 0)
     with shop.transaction() as cursor:
         for number in range(12):
             shop.add(cursor, number, ordering_key="ann")
@@ -315,7 +315,7 @@ def test_a_relay_that_stands_still_loses_its_turn(shop, monkeypatch):
     with shop.relay._table() as table:
         # On a busy machine the turn is lost even sooner.
         with monkeypatch.context() as patch, contextlib.suppress(psycopg.Error):
-            patch.setattr("apus.outbox._TURN_SECONDS", 0.1)
+            patch.setattr("apus.outbox._LOCK_IDLE_SECONDS", 0.1)
             until(lambda: table.take(10, 1000, ()) or table.settle({}), "it has the turn")
         assert shop.relay.drain() == 0 and shop.payloads() == [1]
 
@@ -332,7 +332,7 @@ def test_the_command_says_what_is_wrong(node, postgres, tmp_path):
     with psycopg.connect(address) as connection:
         apus.Client(node.url).submit_in(connection, "noop", priority=11)
     code, said = command(address, "--create", "--retry", "--once", "--node", node.url)
-    assert code == 1 and "row 1 of apus_outbox is refused" in said and "/priority" in said, said
+    assert code == 1 and "row 1 of apus_outbox was rejected" in said and "/priority" in said, said
     for name, good, bad in (("interval", 3600, 3601), ("interval", 0.001, 0), ("key_window", 1, 0), ("key_window", 31_536_000, 31_536_001)):
         apus.Relay(address, node.url, **{name: good})
         with pytest.raises(ValueError, match=name):
