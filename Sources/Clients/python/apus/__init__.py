@@ -39,6 +39,7 @@ from apus.loops import resume as resume
 from apus.options import Options as Options
 from apus.options import Policy as Policy
 from apus.options import Unique as Unique
+from apus.outbox import acreate_outbox as acreate_outbox
 from apus.outbox import create_outbox as create_outbox
 from apus.policy import Queue as Queue
 from apus.policy import cron as cron
