@@ -1,6 +1,6 @@
 """Submissions in a transaction, with a real PostgreSQL, SQLite and a real node.
 
-`APUS_TEST_TRANSACTIONS=10000` makes the test with kills larger.
+`APUS_TEST_TRANSACTIONS=10000` scales up the crash test.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from postgres import Postgres
 sys.path.insert(0, str(LIBRARY.parent))
 import apus
 
-#: Tasks that stay where tests can count them.
+#: Keeps tasks scheduled, so that tests can count them.
 LATER = {"delay": 3600}
 
 
@@ -37,7 +37,7 @@ def postgres():
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """One of its own, since tasks and their types stay."""
+    """A separate node, because these tests leave tasks and task types behind."""
     made = Node(tmp_path_factory.mktemp("node"))
     yield made
     made.end()
@@ -74,7 +74,7 @@ class Shop:
 
 
 def listed(node, queue):
-    """In the order of their ids, which one node gives out in the order of acceptance."""
+    """Sorted by id, which on a single node is the order of acceptance."""
     tasks, cursor = [], ""
     while cursor is not None:
         page = node.ask("GET", f"/api/tasks?queue={queue}&limit=1000" + (f"&cursor={cursor}" if cursor else ""))
@@ -122,7 +122,7 @@ def test_a_commit_makes_a_task_and_a_rollback_none(shop):
     assert (tasks["typed"]["payload"], tasks["typed"]["ordering_key"]) == ({"cursor": "ann"}, "ann")
 
 
-def test_a_transaction_that_commits_late_is_not_passed_over(shop):
+def test_a_transaction_that_commits_late_is_not_skipped(shop):
     with shop.transaction() as slow:
         shop.add(slow, "slow")
         with shop.transaction() as quick:
@@ -147,9 +147,9 @@ def test_an_async_cursor_is_awaited_or_refused(shop):
 
 
 @pytest.mark.parametrize("shop", ["sqlite3"], indirect=True)
-def test_what_no_node_would_take_is_refused_in_the_transaction(shop):
+def test_invalid_tasks_are_rejected_in_the_transaction(shop):
     with shop.transaction() as cursor:
-        # More than one turn of a relay takes.
+        # More bytes than a relay reads in one pass.
         for _ in range(5):
             shop.add(cursor, "x" * ((1 << 20) - 2))
         with pytest.raises(apus.Refused, match="1048577 bytes as JSON, and the limit is 1048576"):
@@ -164,11 +164,11 @@ def test_what_no_node_would_take_is_refused_in_the_transaction(shop):
 
 
 @each_driver
-def test_refused_rows_stay_and_hold_up_nobody(shop):
+def test_rejected_rows_stay_and_block_no_other_row(shop):
     with shop.transaction() as cursor:
         shop.add(cursor, 1, ordering_key="ann", priority=11)
         shop.add(cursor, 2, ordering_key="ann")
-        # A node refuses the whole request for each of these: by its header, and by its JSON.
+        # Each of the first two makes a node reject the whole batch: one by its header, one by its JSON.
         shop.client.submit_in(cursor, "t" * 64)
         for task in ('{"task_type": "noop", "payload": NaN}', "no JSON", "[]", '{"task_type": "noop", "ordering_key": "ann"}'):
             cursor.execute(f"INSERT INTO apus_outbox (task) VALUES ('{task}')")
@@ -190,7 +190,7 @@ def test_refused_rows_stay_and_hold_up_nobody(shop):
 
 
 @each_driver
-def test_a_row_without_room_holds_up_its_key_alone(shop):
+def test_a_full_queue_blocks_only_the_ordering_key_of_its_row(shop):
     full = f"{shop.queue}.full"
     shop.node.ask("PATCH", f"/api/queues/{full}", {"max_length": 1})
     shop.client.submit("noop", 0, queue=full, **LATER)
@@ -206,7 +206,7 @@ def test_a_row_without_room_holds_up_its_key_alone(shop):
     assert (shop.payloads(full), shop.payloads()) == ([0, "ann 1"], ["bob", "ann 2"])
 
 
-def test_a_key_with_many_rows_lets_others_pass(shop, monkeypatch):
+def test_a_key_with_many_rows_does_not_starve_other_rows(shop, monkeypatch):
     monkeypatch.setattr("apus.relay._MAX_ROWS_PER_PASS", 5)
     monkeypatch.setattr("apus.relay._PASS_SECONDS", 0)
     with shop.transaction() as cursor:
@@ -226,7 +226,7 @@ def test_a_row_that_is_sent_again_makes_no_second_task_whatever_the_token(shop):
         assert relay.drain() == 0 and shop.payloads() == [1]
         shop.sql("INSERT INTO apus_outbox (key, task) SELECT * FROM copy")
 
-    # A token that may not do it, or is revoked, is no fault of a row.
+    # A token that lacks permission or is revoked does not get the row rejected.
     with shop.transaction() as cursor:
         shop.add(cursor, 2, queue=f"{shop.queue}.other")
     assert narrow.drain() == 1
@@ -240,7 +240,7 @@ def test_a_row_that_is_sent_again_makes_no_second_task_whatever_the_token(shop):
 
 
 @pytest.mark.parametrize("shop", ["psycopg2", "sqlite3"], indirect=True)
-def test_relays_side_by_side_keep_the_order_of_each_key(shop):
+def test_concurrent_relays_keep_the_order_of_each_key(shop):
     with contextlib.ExitStack() as relays:
         for _ in range(3):
             relays.enter_context(apus.Relay(shop.connect, shop.node.url, interval=0.005).running())
@@ -252,7 +252,7 @@ def test_relays_side_by_side_keep_the_order_of_each_key(shop):
     assert sorted(shop.payloads(), key=lambda number: number % 3) == sorted(range(90), key=lambda number: number % 3)
 
 
-def test_a_relay_goes_on_when_its_connection_is_cut(shop):
+def test_a_relay_reconnects_when_its_connection_is_terminated(shop):
     others = f"FROM pg_stat_activity WHERE application_name = '{shop.queue}'"
     with apus.Relay(f"{shop.address}&application_name={shop.queue}", shop.node.url, interval=0.01).running():
         for number in range(2):
@@ -305,7 +305,7 @@ def test_a_child_of_a_fork_has_a_relay_of_its_own_and_leaves_that_of_its_parent_
     assert shop.payloads() == list(range(7))
 
 
-def test_a_relay_that_stands_still_loses_its_turn(shop, monkeypatch):
+def test_a_relay_that_hangs_loses_the_lock(shop, monkeypatch):
     with shop.transaction() as cursor:
         shop.add(cursor, 1)
     with shop.relay._table() as table:
@@ -313,10 +313,10 @@ def test_a_relay_that_stands_still_loses_its_turn(shop, monkeypatch):
         with pytest.raises(apus.Unavailable, match="another relay"):
             shop.relay.drain(timeout=0)
     with shop.relay._table() as table:
-        # On a busy machine the turn is lost even sooner.
+        # On a busy machine the lock may be lost before the query ends.
         with monkeypatch.context() as patch, contextlib.suppress(psycopg.Error):
             patch.setattr("apus.outbox._LOCK_IDLE_SECONDS", 0.1)
-            until(lambda: table.take(10, 1000, ()) or table.settle({}), "it has the turn")
+            until(lambda: table.take(10, 1000, ()) or table.settle({}), "it holds the lock")
         assert shop.relay.drain() == 0 and shop.payloads() == [1]
 
 
@@ -347,11 +347,11 @@ ORDERS = """
     def invoice(order: int) -> None: ...
 
     with psycopg.connect(sys.argv[1]) as db:
-        # A number is given out once, whatever becomes of its transaction.
+        # A sequence never repeats a number, even after a rollback.
         while (order := db.execute("SELECT nextval('numbers')").fetchone()[0]) <= int(sys.argv[2]):
             db.execute("INSERT INTO orders VALUES (%s)", [order])
             invoice.submit_in(db.cursor(), order)
-            # So that most kills come between the row and its commit.
+            # Makes most kills land between the insert and the commit.
             db.execute("SELECT pg_sleep(0.003)")
             db.rollback() if order % 10 == 0 else db.commit()
     """
@@ -359,7 +359,7 @@ RELAY = "import runpy; runpy.run_module('apus', run_name='__main__')"
 
 
 class Killed(Node):
-    """A node that comes back at its address."""
+    """A node that restarts on the same ports."""
 
     def __init__(self, folder):
         super().__init__(folder)
@@ -371,7 +371,7 @@ class Killed(Node):
 
     def start(self):
         def is_back():
-            # Somebody may have one of its ports for a moment.
+            # Another process may briefly hold one of its ports.
             if self.process.poll() is not None:
                 with open(self.folder / "log", "ab") as log:
                     self.process = subprocess.Popen(self.arguments, stdout=log, stderr=log)

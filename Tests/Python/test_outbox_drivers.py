@@ -148,6 +148,11 @@ def test_driver_connections_and_cursors(database, source):
         check_commit_and_rollback(database, source(connection), connection.commit, connection.rollback)
 
 
+def test_a_raw_cursor_of_psycopg(database):
+    with database.connect() as connection:
+        check_commit_and_rollback(database, psycopg.RawCursor(connection), connection.commit, connection.rollback)
+
+
 @sync_drivers
 @pytest.mark.parametrize("open_source", [
     pytest.param(orm.Session, id="Session"),

@@ -15,7 +15,7 @@ _SUPPORTED_VENDORS = ("postgresql", "sqlite")
 #: The vendor and the parameter placeholder of each driver, by module. `{}` stands for the position of the parameter.
 _DRIVERS = {
     **dict.fromkeys(("psycopg", "psycopg2", "psycopg2cffi", "pg8000"), ("postgresql", "%s")),
-    **dict.fromkeys(("psycopg.raw_cursor", "asyncpg", "sqlalchemy.dialects.postgresql.asyncpg"), ("postgresql", "${}")),
+    **dict.fromkeys(("asyncpg", "sqlalchemy.dialects.postgresql.asyncpg"), ("postgresql", "${}")),
     **dict.fromkeys(("sqlite3", "aiosqlite", "pysqlite3", "sqlcipher3"), ("sqlite", "?")),
     # Django takes `%s` on every database, and its connection knows the vendor.
     **dict.fromkeys(("django.db.backends.utils", "django.db.backends.base", "django.utils.connection"), ("django", "%s")),
@@ -43,10 +43,13 @@ class DriverAdapter:
         if self.vendor == "django":
             self._inner = getattr(self._inner, "db", self._inner)
             self.vendor = self._inner.vendor
+        elif self._module == "psycopg" and any(cls.__name__.endswith("RawCursor") for cls in self._inner.__class__.__mro__):
+            self.placeholder = "${}"
 
     @property
     def driver_connection(self) -> typing.Any:
-        return getattr(self._inner, "connection", self._inner)
+        # A pg8000 cursor issues a warning when its `connection` is read.
+        return getattr(self._inner, "_c" if self._module == "pg8000" else "connection", self._inner)
 
     def execute(self, sql: str, parameters: tuple[typing.Any, ...] = ()) -> typing.Any:
         """Returns an awaitable if the driver is async."""

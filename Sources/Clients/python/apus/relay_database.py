@@ -6,6 +6,7 @@ import collections.abc
 import contextlib
 import functools
 import importlib
+import inspect
 import math
 import os
 import pathlib
@@ -110,7 +111,7 @@ def open_table(connect: Connect, timeout: float, stop: threading.Event | None = 
         connection = connect()
         if hasattr(connection, "close"):
             stack.callback(connection.close)
-        if not hasattr(connection, "cursor") or hasattr(connection, "__aenter__"):
+        if not hasattr(connection, "cursor") or inspect.iscoroutinefunction(getattr(connection, "commit", None)):
             raise TypeError(f"the connect function must return a psycopg, psycopg2 or sqlite3 connection, got {qualified_type_name(connection)}")
         # SQLite has no socket, and its own busy timeout.
         if hasattr(connection, "fileno"):
