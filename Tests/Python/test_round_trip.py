@@ -50,15 +50,21 @@ def payload_of(value):
     return json.loads(json.dumps(identity_task(type(value))[1].call(value).payload["value"]))
 
 
-def snapshot(value):
-    """All state of a value, including types and `model_fields_set`."""
+def snapshot(value, with_fields_set=True):
+    """All state of a value, including types."""
+    inner = functools.partial(snapshot, with_fields_set=with_fields_set)
     if isinstance(value, pydantic.BaseModel):
-        return type(value), snapshot(dict(value)), sorted(value.model_fields_set), snapshot(value.__pydantic_private__)
+        return type(value), inner(dict(value)), with_fields_set and sorted(value.model_fields_set), inner(value.__pydantic_private__)
     if dataclasses.is_dataclass(value):
-        return type(value), {field.name: snapshot(getattr(value, field.name)) for field in dataclasses.fields(value)}
+        return type(value), {field.name: inner(getattr(value, field.name)) for field in dataclasses.fields(value)}
     if isinstance(value, dict):
-        return {key: snapshot(item) for key, item in value.items()}
-    return [snapshot(item) for item in value] if isinstance(value, list) else (type(value), value)
+        return {key: inner(item) for key, item in value.items()}
+    return [inner(item) for item in value] if isinstance(value, list) else (type(value), value)
+
+
+def is_delivered(value, argument, result):
+    """A result does not say which fields were set."""
+    return snapshot(argument) == snapshot(value) and snapshot(result, False) == snapshot(value, False)
 
 
 def model(config=None, **fields):
@@ -159,8 +165,7 @@ ARRIVING = {
     "alias path": model(first=(str, Field(validation_alias=pydantic.AliasPath("names", 0))),
                         last=(str, Field(validation_alias=pydantic.AliasPath("names", 1))))(names=["Ann", "Lee"]),
     "alias generator": model({"alias_generator": pydantic.AliasGenerator(serialization_alias=str.upper)}, limit=(int, 1))(limit=2),
-    "excluded": model(internal=(int, Field(0, exclude=True)))(internal=5),
-    "excluded model": model(internal=(Patch | None, Field(None, exclude=True)))(internal=Patch(name="Ann")),
+    "excluded at its default": model(internal=(int, Field(0, exclude=True)))(),
     "patch": Patch(name="Ann"),
     "patch with null": Patch(phone=None),
     "nested patches": model(byId=(dict[int, list[Patch]], ...))(byId={7: [Patch(name="Ann"), Patch()]}),
@@ -169,7 +174,6 @@ ARRIVING = {
     "patch that forbids extra": model({"extra": "forbid"}, name=(str | None, None), tags=(list[str], Field(default_factory=list)))(name="Ann"),
     "default that does not validate": model(name=(str, None), phone=(str, None))(name="Ann"),
     "generated default": model(id=(uuid.UUID, Field(default_factory=uuid.uuid4)))(),
-    "generated and excluded": model(id=(str, Field(default_factory=lambda: uuid.uuid4().hex, exclude=True)))(),
     "unset secret": model(token=(pydantic.SecretStr, pydantic.SecretStr("default")))(),
     "extra fields": model({"extra": "allow"}, name=(str, ""))(color="red"),
     "root model": pydantic.RootModel[list[Patch]]([Patch(name="Ann")]),
@@ -185,12 +189,13 @@ ARRIVING = {
 @pytest.mark.parametrize("name", ARRIVING)
 def test_a_value_arrives_unchanged(name):
     value = ARRIVING[name]
-    for copy in round_trip(value):
-        assert snapshot(copy) == snapshot(value)
+    assert is_delivered(value, *round_trip(value))
 
 
 @pytest.mark.parametrize("value, kind, message", [
     (model(token=(pydantic.SecretStr, ...))(token="made-up"), None, r"\.token: a secret is not sent.*use_codec"),
+    (model(internal=(int, Field(0, exclude=True)))(internal=5), None, r"\.internal: an excluded field is not sent"),
+    (model(id=(str, Field(default_factory=lambda: uuid.uuid4().hex, exclude=True)))(), None, r"\.id: an excluded field is not sent"),
     (model(token=(pydantic.SecretStr, Field(exclude=True)))(token="made-up"), None, r"\.token"),
     (model(keys=(list[pydantic.SecretBytes], ...))(keys=[b"made-up"]), None, r"\.keys\[0\]: a secret is not sent"),
     (model(n=(typing.Annotated[int, pydantic.AfterValidator(double)], ...))(n=1), None, r"\.n: 2 would arrive as 4.*idempotent"),
@@ -238,6 +243,12 @@ def test_documented_conversions_do_not_raise():
     assert worker.call("count", {}) == {"2026": 1}
 
 
+@pytest.mark.parametrize("default", [{}, {"default": ""}])
+def test_a_result_has_neither_excluded_fields_nor_a_list_of_unset_ones(default):
+    user = model(name=(str, ...), phone=(str | None, None), password=(str, Field(exclude=True, **default)))(name="Ann", password="made-up")
+    assert identity_task(type(user))[1].definition.result.dump(user, "result") == {"name": "Ann", "phone": None}
+
+
 def test_derived_state_is_rebuilt_and_not_sent():
     session = Session(user="ann")
     assert session.initial == "a" and payload_of(session) == {"user": "ann"} and round_trip(session)[0].shout == "ANN"
@@ -279,9 +290,9 @@ def test_every_member_of_the_released_format_is_still_sent():
 LEAVES = [(int, [0, 7, 10**20]), (str, ["", "ü"]), (float, [0.5, -3.0]), (decimal.Decimal, [decimal.Decimal("1.50")]), (bool, [True, False]),
           (datetime.date, [datetime.date(2026, 1, 2)]), (Status, [Status.OPEN]), (int | None, [None, 1])]
 ALIASES = [
-    lambda name: {}, lambda name: {"alias": f"{name}A"}, lambda name: {"serialization_alias": f"{name}S"}, lambda name: {"exclude": True},
+    lambda name: {}, lambda name: {"alias": f"{name}A"}, lambda name: {"serialization_alias": f"{name}S"},
     lambda name: {"validation_alias": f"{name}V"}, lambda name: {"validation_alias": pydantic.AliasChoices(f"{name}C", f"{name}D")},
-    lambda name: {"validation_alias": f"{name}V", "serialization_alias": f"{name}S", "exclude": True},
+    lambda name: {"validation_alias": f"{name}V", "serialization_alias": f"{name}S"},
 ]
 
 
@@ -290,7 +301,7 @@ class Generator:
 
     def __init__(self, seed):
         self.random = random.Random(seed)
-        self.may_raise = False
+        self.may_raise = self.has_excluded = False
 
     def any_type(self, depth, in_model):
         choice = self.random.choice(["leaf", "list", "dict", "optional", "model", "model", "dataclass", "root"] if depth else ["leaf"])
@@ -316,8 +327,9 @@ class Generator:
                 kind, make = self.random.choice([
                     (pydantic.SecretStr, lambda: pydantic.SecretStr("made-up")), (Patch, AdminPatch), (typing.Any, lambda: uuid.UUID(int=1)),
                     (typing.Annotated[int, pydantic.AfterValidator(double)], lambda: self.random.randrange(2))])
-            options = self.random.choice(ALIASES)(name)
+            options = self.random.choice(ALIASES)(name) | ({"exclude": True} if self.random.random() < 0.04 else {})
             # Where an unset field is omitted, a random factory could agree at submission by chance.
+            self.has_excluded |= "exclude" in options
             has_factory = extra == "ignore" and not options.get("exclude")
             defaults = [{}, {"default": make()}, *([{"default_factory": make}] if has_factory else [])]
             default = self.random.choice(defaults)
@@ -352,8 +364,8 @@ def test_generated_values_arrive_equal_or_raise(first_seed):
         try:
             copies = round_trip(value, kind)
         except TypeError as error:
-            assert generator.may_raise and f"{error}".startswith("identity(value)"), (seed, value, error)
+            assert (generator.may_raise or generator.has_excluded) and f"{error}".startswith("identity(value)"), (seed, value, error)
             continue
         arrived += 1
-        assert [snapshot(copy) for copy in (value, *copies)] == [before] * 3, (seed, value)
+        assert snapshot(value) == before and is_delivered(value, copies[0], value if generator.has_excluded else copies[1]), (seed, value)
     assert 50 < arrived < 100

@@ -281,7 +281,7 @@ def test_functions_of_the_module_can_be_called_by_any_worker() -> None:
     assert worker.call("ship", {"order": 3}) == {"width": 3, "height": 480}
     with pytest.raises(apus.Failure, match=r"ship\(order\): must be int, got 'x'"):
         worker.call("ship", {"order": "x"})
-    with pytest.raises(KeyError, match="no function runs tasks of type 'shop', but of these.*ship"):
+    with pytest.raises(KeyError, match="no function is registered for the task type 'shop'.*ship"):
         worker.call("shop")
     with pytest.raises(ValueError, match="this worker has no functions. Those .* run by apus.work.*ship"):
         worker.run()

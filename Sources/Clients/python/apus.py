@@ -64,6 +64,7 @@ import types
 import typing
 import urllib.parse
 import uuid
+import warnings
 import weakref
 import zlib
 
@@ -74,50 +75,54 @@ Handler = collections.abc.Callable[..., typing.Any]
 H = typing.TypeVar("H", bound=Handler)
 A = typing.TypeVar("A")
 P = typing.ParamSpec("P")
-#: Of what a submission takes, and what it is a promise of.
+#: The parameters of `submit`. For chunks and raw payloads they differ from `P`, the parameters of the function.
 S = typing.ParamSpec("S")
+#: The result of a task.
 R = typing.TypeVar("R")
+#: What a direct call returns: a coroutine, if the function is `async`.
 C = typing.TypeVar("C")
 Duration = float | datetime.timedelta
-#: A function of the arguments of a call may stand for each option.
+#: An option that is computed from the arguments of each call.
 Computed = collections.abc.Callable[..., A]
 Async = collections.abc.Coroutine[typing.Any, typing.Any, A]
 
 
 # apus/limits.py
 
-#: A request has room for so much, and for what stands around it.
+#: The size limit of a request, minus space for the JSON around the result.
 MAX_RESULT_BYTES = (16 << 20) - 1024
 MAX_CHECKPOINT_BYTES = 4 << 10
 MAX_SIGNAL_NAME_BYTES = 200
 MAX_AWAITED = 100
 MAX_WAIT_SECONDS = 31_536_000
 MAX_FILE_BYTES = 12_000_000
-#: For how long a file may be on its way, beyond the time of any request.
+#: Added to the request timeout for the upload or download of a file.
 FILE_TRANSFER_SECONDS = 60
-#: Of the name of a worker, and of the type of a failure.
+#: For the names of workers, schedules, task types and failure types.
 MAX_NAME_BYTES = 63
-#: Nodes keep 4096 bytes of a message, and earlier versions its end, where the cause is not.
+#: Nodes keep 4096 bytes of an error message. Earlier versions keep the end of a longer one, which loses the cause.
 MAX_ERROR_BYTES = 4095
 MAX_RETRY_AFTER_SECONDS = 86_400
 MAX_JSON_DEPTH = 128
-#: One request brings less than a node reads, so that one large result does not hold up the others.
+#: Batches stay below the limits of a node, so that one large result does not delay the others.
 MAX_BATCH_OUTCOMES = 100
 MAX_BATCH_BYTES = 4 << 20
-#: For how long a key is kept that this library has made. It serves to repeat a request, and nodes have room for a million.
+#: The lifetime of a generated idempotency key. It only has to cover the retries of one request, and nodes have capacity for a million keys.
 GENERATED_KEY_SECONDS = 600
 MAX_KEY_SECONDS = 31_536_000
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
-#: Types of tasks that nodes run themselves, so that a worker may never get them. `exec` is of nodes with programs.
+#: Task types that nodes run themselves, so a worker might never receive them. `exec` exists only on nodes that are configured with programs.
 BUILTIN_TASK_TYPES = frozenset({
     "data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
-#: The member of a payload that has arguments which are as their defaults.
+#: The payload member that holds the arguments which equal their defaults.
 DEFAULTS_MEMBER = "apus:defaults"
-#: The member of a step's payload that says which arguments are results of other steps.
+#: The member of a serialized pydantic model that lists the fields which are not in `model_fields_set`.
+UNSET_MEMBER = "apus:unset"
+#: The member of a step's payload that lists which arguments are results of other steps.
 RESULTS_MEMBER = "apus:results"
 #: The only member of a value that a codec has encoded.
 ENCODED_MEMBER = "apus:encoded"
-#: The end of the type of a problem.
+#: The suffix of the problem type for an idempotency key that belongs to another request.
 KEY_CONFLICT = "#key-conflict"
 
 
@@ -359,19 +364,19 @@ def log_to_stderr(level: str) -> None:
 
 # apus/encoding.py
 
-def to_json(value: typing.Any, place: str = "") -> bytes:
-    """Raises `_NoJSON`, which names the part that JSON does not have."""
+def to_json(value: typing.Any, path: str = "") -> bytes:
+    """Raises `NotJSON` with the path of the part that JSON cannot represent. `path` names the value itself."""
     try:
         text = json.dumps(value, allow_nan=False, separators=(",", ":"))
         if "\\ud" in text and not is_valid_unicode(json.dumps(value, ensure_ascii=False)):
-            raise ValueError("half of a surrogate pair")
+            raise ValueError("an unpaired surrogate")
     except (TypeError, ValueError, RecursionError) as error:
-        raise NotJSON(describe_non_json(value, place, ()) or f"{place or 'the body'} is no JSON: {error}") from None
+        raise NotJSON(describe_non_json(value, path, ()) or f"{path or 'the body'} is not valid JSON: {error}") from None
     return text.encode()
 
 
 def is_valid_unicode(text: str) -> bool:
-    """False: it has half of a surrogate pair, as Python makes of a file name that is not UTF-8."""
+    """False if it has an unpaired surrogate, which Python produces for a file name that is not UTF-8."""
     try:
         text.encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeDecodeError:
@@ -379,44 +384,44 @@ def is_valid_unicode(text: str) -> bool:
     return True
 
 
-def describe_non_json(value: typing.Any, place: str, around: tuple[int, ...]) -> str | None:
-    """A sentence about the first part of a value that JSON does not have. `around`: what it is in."""
-    name = place or "the body"
+def describe_non_json(value: typing.Any, path: str, ancestors: tuple[int, ...]) -> str | None:
+    """Describes the first part of a value that JSON cannot represent. `ancestors` are the ids of the containers around the value."""
+    name = path or "the body"
     if value is None or isinstance(value, int):
         return None
     if isinstance(value, float):
-        return None if math.isfinite(value) else f"{name} is {json.dumps(float(value))}, which JSON does not have"
+        return None if math.isfinite(value) else f"{name} is {json.dumps(float(value))}, which JSON cannot represent"
     if isinstance(value, str):
-        return None if is_valid_unicode(value) else f"{name} has half of a surrogate pair, which JSON does not have: {value!a:.80}"
+        return None if is_valid_unicode(value) else f"{name} has an unpaired surrogate, which JSON cannot represent: {value!a:.80}"
     if not isinstance(value, (dict, list, tuple)):
-        return f"{name} is of type {type(value).__name__}, which JSON does not have"
-    if id(value) in around:
+        return f"{name} is of type {type(value).__name__}, which JSON cannot represent"
+    if id(value) in ancestors:
         return f"{name} contains itself"
-    if len(around) == MAX_JSON_DEPTH:
+    if len(ancestors) == MAX_JSON_DEPTH:
         return f"{name} is nested deeper than {MAX_JSON_DEPTH}"
-    around += (id(value),)
+    ancestors += (id(value),)
     if not isinstance(value, dict):
-        return next(filter(None, (describe_non_json(element, f"{place}[{index}]", around) for index, element in enumerate(value))), None)
+        return next(filter(None, (describe_non_json(element, f"{path}[{index}]", ancestors) for index, element in enumerate(value))), None)
     for key, element in value.items():
         if not isinstance(key, (str, int, float, type(None))):
-            return f"{name} has a key of type {type(key).__name__}, which JSON does not have: {key!r:.80}"
-        inner = f"{place}.{key}".lstrip(".") if re.fullmatch(r"[\w-]+", f"{key}") else f"{place}[{key!a:.80}]"
-        found = describe_non_json(key, f"the key {inner}", around) or describe_non_json(element, inner, around)
+            return f"{name} has a key of type {type(key).__name__}, which JSON cannot represent: {key!r:.80}"
+        inner = f"{path}.{key}".lstrip(".") if re.fullmatch(r"[\w-]+", f"{key}") else f"{path}[{key!a:.80}]"
+        found = describe_non_json(key, f"the key {inner}", ancestors) or describe_non_json(element, inner, ancestors)
         if found:
             return found
     return None
 
 
 def safe_text(value: typing.Any) -> str:
-    """Something as a text that can be sent, whatever it is: halves of surrogate pairs are escaped."""
+    """Converts any value to a string that can be sent. Unpaired surrogates are escaped."""
     try:
         return str(value).encode("utf-8", "backslashreplace").decode()
-    except Exception as error:  # noqa: BLE001  An exception of a user may have a faulty `__str__`.
+    except Exception as error:  # noqa: BLE001  A user-defined exception may have a broken `__str__`.
         return f"{type(value).__name__}, whose text raises {type(error).__name__}"
 
 
 def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
-    """A text of more than `limit` bytes loses its middle. Twice as much is kept of its end, where a trace says most."""
+    """Shortens a text to `limit` bytes by removing its middle. Two thirds go to the end, the most useful part of a traceback."""
     data = text.encode()
     if len(data) <= limit:
         return text
@@ -425,29 +430,358 @@ def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
 
 
 def one_line(value: typing.Any, limit: int) -> str:
-    """One line of at most `limit` bytes."""
+    """Collapses whitespace, and truncates to `limit` bytes."""
     data = " ".join(safe_text(value)[:4 * limit].split()).encode()
     return data.decode() if len(data) <= limit else data[:limit - 4].decode(errors="ignore") + " ..."
+
+
+# apus/comparison.py
+
+#: Stands for an attribute or key that only one of the two values has.
+ABSENT: typing.Any = type("Absent", (), {"__repr__": lambda _: "nothing"})()
+_EXACT_TYPES = frozenset({str, int, bool, bytes})
+_SEQUENCE_TYPES = (list, tuple, collections.deque)
+EXCLUDED_FIELD_ERROR = "an excluded field is not sent, so its value would be lost. Remove exclude=True, or pass it as a separate argument"
+_GENERAL_FIX = "Annotate its exact type, make validators, serializers and __post_init__ idempotent, or pass it as a separate argument"
+
+
+class _Strictness(enum.Enum):
+    #: Ignores excluded fields, with which a model says what its output must not have.
+    RESULT = enum.auto()
+    ARGUMENT = enum.auto()
+    #: Also compares `model_fields_set`.
+    EXACT = enum.auto()
+
+
+def _excluded_fields(value: typing.Any) -> list[str]:
+    return [name for name, info in getattr(type(value), "__pydantic_fields__", {}).items() if info.exclude]
+
+
+def is_model_instance(value: typing.Any) -> bool:
+    return hasattr(type(value), "model_validate_json")
+
+
+def is_exact_copy(value: typing.Any, copy: typing.Any) -> bool:
+    """Also compares `model_fields_set`. That is no reason to reject a call, because custom serializers cannot preserve it."""
+    return not _compare(value, copy, "", set(), _Strictness.EXACT)
+
+
+def find_difference(sent: typing.Any, received: typing.Any, path: str, *, is_result: bool = False) -> str | None:
+    """Returns an error message that starts with the path of the first difference, or None."""
+    return _compare(sent, received, path, set(), _Strictness.RESULT if is_result else _Strictness.ARGUMENT)
+
+
+def _compare(sent: typing.Any, received: typing.Any, path: str, seen: set[tuple[int, int]], strictness: _Strictness) -> str | None:
+    """`seen` holds the ids of the enclosing pairs, to stop at reference cycles."""
+    if sent is received or type(sent) is type(received) and type(sent) in _EXACT_TYPES and sent == received:
+        return None
+    children: collections.abc.Iterable[tuple[typing.Any, typing.Any, str]]
+    if isinstance(sent, _SEQUENCE_TYPES) and isinstance(received, _SEQUENCE_TYPES) and len(sent) == len(received):
+        children = ((one, other, f"{path}[{index}]") for index, (one, other) in enumerate(zip(sent, received)))
+    elif isinstance(sent, collections.abc.Mapping) and isinstance(received, collections.abc.Mapping) and sent.keys() == received.keys():
+        children = ((item, received[key], f"{path}.{key}") for key, item in sent.items())
+    elif (state := _object_state(sent)) is None:
+        return None if _is_equal(sent, received) else _describe_change(sent, received, path)
+    elif type(sent) is not type(received):
+        return f"{path}: an instance of {type(sent).__name__} would arrive as {type(received).__name__}. Annotate its exact class"
+    elif strictness is _Strictness.EXACT and is_model_instance(sent) and sent.model_fields_set != received.model_fields_set:
+        return f"{path}: other fields are set"
+    else:
+        copied = _object_state(received) or {}
+        for name in _excluded_fields(sent) if strictness is not _Strictness.EXACT else ():
+            value, copy = state.pop(name, ABSENT), copied.pop(name, ABSENT)
+            if strictness is _Strictness.ARGUMENT and find_difference(value, copy, path):
+                return f"{path}.{name}: {EXCLUDED_FIELD_ERROR}"
+        children = ((state.get(name, ABSENT), copied.get(name, ABSENT), f"{path}.{name}") for name in state | copied)
+    pair = id(sent), id(received)
+    if pair in seen:
+        return None
+    seen.add(pair)
+    for one, other, inner in children:
+        if difference := _compare(one, other, inner, seen, strictness):
+            return difference
+    seen.remove(pair)
+    return None
+
+
+def _object_state(value: typing.Any) -> dict[str, typing.Any] | None:
+    """The attributes to compare one by one, or None if `==` decides."""
+    kind: typing.Any = type(value)
+    if is_model_instance(value):
+        fields = kind.model_fields
+        state = {name: item for name, item in vars(value).items() if name in fields}
+        return state | (value.__pydantic_extra__ or {}) | (getattr(value, "__pydantic_private__", None) or {})
+    if dataclasses.is_dataclass(kind):
+        # Caches, and the bookkeeping of Python and SQLAlchemy, are not part of the value.
+        state = {name: item for name, item in getattr(value, "__dict__", {}).items()
+                 if not name.startswith(("__", "_sa_")) and not isinstance(getattr(kind, name, None), functools.cached_property)}
+        for field in dataclasses.fields(kind):
+            state[field.name] = getattr(value, field.name, ABSENT)
+            if not field.init and not field.compare:
+                del state[field.name]
+        return state
+    if kind.__eq__ is object.__eq__ and value is not None and value is not ABSENT and not isinstance(value, enum.Enum):
+        # Without `__eq__`, as for a lock or a client, public attributes are all that can be compared.
+        return {name: item for name, item in getattr(value, "__dict__", {}).items() if not name.startswith("_")}
+    return None
+
+
+def _is_equal(sent: typing.Any, received: typing.Any) -> bool:
+    if isinstance(sent, datetime.datetime) and isinstance(received, datetime.datetime):
+        # `==` is always false between time zones in the hour that a DST change repeats.
+        is_same_offset = sent.utcoffset() == received.utcoffset() and (sent.tzinfo is not None or sent.fold == received.fold)
+        return is_same_offset and sent.replace(tzinfo=None) == received.replace(tzinfo=None)
+    if isinstance(sent, datetime.time) and sent.tzinfo is not None and sent.utcoffset() is None:
+        return False
+    if isinstance(sent, bool) != isinstance(received, bool):
+        return False
+    try:
+        return bool(sent == received or sent != sent and received != received)  # The second test is for NaN.
+    except (ArithmeticError, TypeError, ValueError):
+        # Arrays compare element by element, and a signaling NaN refuses to be compared.
+        return repr(sent) == repr(received)
+
+
+def _describe_change(sent: typing.Any, received: typing.Any, path: str) -> str:
+    if hasattr(sent, "get_secret_value"):
+        return (f"{path}: a secret is not sent, because nodes store payloads and the dashboard shows them. Pass a name that the worker "
+                "looks up, or declare the field as str and encrypt payloads with apus.use_codec")
+    fix = _GENERAL_FIX
+    if isinstance(sent, (datetime.datetime, datetime.time)) and type(sent) is type(received) and (sent.fold or sent.tzinfo != received.tzinfo):
+        fix = "Use a datetime with a time zone, such as UTC"
+    elif path.rpartition(".")[2].startswith("_"):
+        fix = "Private attributes are not sent: make it a field"
+    elif received is ABSENT:
+        fix = "Only fields are sent: make it a field"
+    return f"{path}: {sent!a:.120} would arrive as {received!a:.120}. {fix}"
+
+
+# apus/pydantic_models.py
+
+_AliasPath = list[typing.Any]
+_CACHED_MODELS = 1024
+_LEAF_TYPES = frozenset({str, int, float, bool, type(None)})
+
+
+class _ModelField(typing.NamedTuple):
+    name: str
+    #: The `FieldInfo` of pydantic.
+    info: typing.Any
+    #: The key that `model_dump(by_alias=True)` writes.
+    dump_key: str
+    #: Where validation looks for the value. That is `[dump_key]` if possible.
+    input_path: _AliasPath
+
+
+def _model_config(kind: typing.Any) -> typing.Any:
+    return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+
+
+def _input_paths(kind: typing.Any, name: str, info: typing.Any) -> list[_AliasPath]:
+    """All locations at which validation accepts a field."""
+    config = _model_config(kind)
+    alias = config.get("validate_by_alias", True) and (info.validation_alias or info.alias) or name
+    paths = [getattr(choice, "path", [choice]) for choice in getattr(alias, "choices", [alias])]
+    return [*paths, [name]] if config.get("populate_by_name") or config.get("validate_by_name") else paths
+
+
+@functools.lru_cache(maxsize=_CACHED_MODELS)
+def _model_fields(kind: typing.Any) -> list[_ModelField]:
+    """The fields of a model or a pydantic dataclass."""
+    fields = []
+    for name, info in (getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", {})).items():
+        dump_key, paths = info.serialization_alias or info.alias or name, _input_paths(kind, name, info)
+        fields.append(_ModelField(name, info, dump_key, [dump_key] if [dump_key] in paths else paths[0]))
+    return fields
+
+
+def unknown_model_keys(kind: typing.Any, data: dict[str, typing.Any]) -> set[str]:
+    """The keys that validation would discard."""
+    if _model_config(kind).get("extra") == "allow" or kind.__pydantic_root_model__ or kind.__pydantic_decorators__.model_serializers:
+        return set()
+    # Aliases are final only once forward references are resolved.
+    kind.model_rebuild(raise_errors=False)
+    unknown = set(data) - {UNSET_MEMBER}
+    for field in _model_fields(kind):
+        unknown -= {field.dump_key, *(path[0] for path in _input_paths(kind, field.name, field.info))}
+    return unknown
+
+
+def aliased_arguments(kind: typing.Any, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
+    """Converts values by field name to keyword arguments for the constructor of a pydantic dataclass."""
+    arguments: dict[str, typing.Any] = {}
+    for field in _model_fields(kind):
+        if field.name in values:
+            _store_at(arguments, field.input_path, values[field.name])
+    return arguments
+
+
+def model_encodings(model: typing.Any, path: str) -> collections.abc.Iterator[typing.Any]:
+    """Yields JSON forms of a model, best first. The caller sends the first one that survives a round trip.
+
+    The second form is for defaults that do not pass validation, as in `name: str = None`.
+    """
+    dump = functools.partial(model.model_dump, mode="json", by_alias=True, round_trip=True, warnings=False)
+    try:
+        data = dump()
+    except (TypeError, ValueError) as error:
+        # pydantic does not say which field it could not serialize.
+        for name in type(model).model_fields:
+            try:
+                dump(include={name})
+            except (TypeError, ValueError):
+                raise ValueError(f"{path}.{name}: pydantic cannot convert it to JSON ({error}). Add a field_serializer and a validator") from None
+        raise
+    yield _correct_dump(model, data, omits_defaults=False)
+    yield _correct_dump(model, data, omits_defaults=True)
+
+
+def _correct_dump(value: typing.Any, data: typing.Any, omits_defaults: bool) -> typing.Any:
+    """Returns a corrected copy of `data`, the dump of `value`. A part to which a custom serializer gave another shape is left as it is."""
+    if type(data) in _LEAF_TYPES:
+        return data
+    if getattr(value, "__pydantic_root_model__", False):
+        return _correct_dump(value.root, data, omits_defaults)
+    if isinstance(data, dict) and _has_pydantic_fields(value):
+        return _correct_fields(value, data, omits_defaults)
+    # The elements of a set cannot be matched with their JSON after validation, so `apus:unset` would have no effect.
+    omits_defaults = omits_defaults or isinstance(value, (set, frozenset))
+    corrected = data.copy()
+    for key, child in _paired_children(value, data):
+        corrected[key] = _correct_dump(child, data[key], omits_defaults)
+    return corrected
+
+
+def _correct_fields(model: typing.Any, data: dict[str, typing.Any], omits_defaults: bool) -> dict[str, typing.Any]:
+    ignores_extra = _model_config(type(model)).get("extra") in (None, "ignore")
+    fields_set = getattr(model, "model_fields_set", None)
+    corrected, moved, unset = dict(data), [], []
+    for field in _model_fields(model.__class__):
+        if field.dump_key not in data or not hasattr(model, field.name):
+            continue
+        value = getattr(model, field.name)
+        is_unset = fields_set is not None and field.name not in fields_set
+        if is_unset and (omits_defaults or not ignores_extra) and _holds_default(field.info, value):
+            corrected.pop(field.dump_key, None)
+            continue
+        dumped = _correct_dump(value, data[field.dump_key], omits_defaults)
+        if field.input_path == [field.dump_key] or ignores_extra:
+            # Readers in other languages expect the serialization alias, so it stays wherever it does no harm.
+            corrected[field.dump_key] = dumped
+        else:
+            corrected.pop(field.dump_key, None)
+        if field.input_path != [field.dump_key]:
+            moved.append((field.input_path, dumped))
+        if is_unset:
+            unset.append(field.name)
+    for path, dumped in moved:
+        _store_at(corrected, path, dumped)
+    return corrected | {UNSET_MEMBER: unset} if unset and ignores_extra else corrected
+
+
+def _holds_default(info: typing.Any, value: typing.Any) -> bool:
+    """Whether the worker arrives at the same value if the field is omitted."""
+    if typing.get_origin(info.annotation) is typing.Literal and len(typing.get_args(info.annotation)) == 1:
+        # A union needs its discriminator.
+        return False
+    if info.default_factory is None:
+        return is_exact_copy(value, info.default)
+    # In general a factory, such as `date.today`, may return another value in the worker. An empty value is trusted to repeat.
+    if info.default_factory is type(value) and is_model_instance(value) and not value.model_fields_set:
+        return all(_holds_default(field.info, getattr(value, field.name)) for field in _model_fields(value.__class__))
+    if isinstance(value, (list, dict, set, frozenset, tuple)) and not value:
+        with contextlib.suppress(TypeError):
+            return is_exact_copy(value, info.default_factory())
+    return False
+
+
+def load_model(kind: typing.Any, data: typing.Any) -> typing.Any:
+    text = to_json(data)
+    if UNSET_MEMBER.encode() not in text:
+        return kind.model_validate_json(text)
+    model = kind.model_validate_json(to_json(without_unset_members(data)))
+    _restore_unset(model, data)
+    return model
+
+
+def without_unset_members(data: typing.Any) -> typing.Any:
+    if isinstance(data, dict):
+        return {key: without_unset_members(item) for key, item in data.items() if key != UNSET_MEMBER}
+    return [without_unset_members(item) for item in data] if isinstance(data, list) else data
+
+
+def _restore_unset(value: typing.Any, data: typing.Any) -> None:
+    if type(data) in _LEAF_TYPES or isinstance(value, (set, frozenset)):
+        return
+    if getattr(value, "__pydantic_root_model__", False):
+        _restore_unset(value.root, data)
+    elif isinstance(data, dict) and _has_pydantic_fields(value):
+        unset = data.get(UNSET_MEMBER)
+        for field in _model_fields(value.__class__):
+            if isinstance(unset, list) and field.name in unset and is_model_instance(value):
+                value.model_fields_set.discard(field.name)
+            with contextlib.suppress(AttributeError, LookupError, TypeError):
+                inner = data
+                for key in field.input_path:
+                    inner = inner[key]
+                _restore_unset(getattr(value, field.name), inner)
+    else:
+        for key, child in _paired_children(value, data):
+            _restore_unset(child, data[key])
+
+
+def _has_pydantic_fields(value: typing.Any) -> bool:
+    return is_model_instance(value) or hasattr(type(value), "__pydantic_fields__")
+
+
+def _paired_children(value: typing.Any, data: typing.Any) -> collections.abc.Iterable[tuple[typing.Any, typing.Any]]:
+    """Pairs each key or index of `data` with the element of the container `value` that it stands for."""
+    if dataclasses.is_dataclass(value):
+        value = {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+    if isinstance(data, dict) and isinstance(value, collections.abc.Mapping) and len(data) == len(value):
+        # Keys that were converted to strings or aliased are still in the same order.
+        return value.items() if value.keys() == data.keys() else zip(data, value.values())
+    if isinstance(data, list) and isinstance(value, (list, tuple, set, frozenset, collections.deque)) and len(data) == len(value):
+        return enumerate(value)
+    return ()
+
+
+def _store_at(container: typing.Any, path: _AliasPath, value: typing.Any) -> None:
+    """Stores a value at an alias path, and creates the objects and arrays on the way."""
+    key, *rest = path
+    if isinstance(key, int):
+        container.extend([None] * (max(key + 1, -key) - len(container)))
+    if rest:
+        kind = list if isinstance(rest[0], int) else dict
+        existing = container[key] if isinstance(key, int) else container.get(key)
+        inner = kind(existing) if isinstance(existing, (list, dict)) and isinstance(existing, kind) else kind()
+        _store_at(inner, rest, value)
+        value = inner
+    container[key] = value
 
 
 # apus/serialization.py
 
 class Mismatch(TypeError):
-    """A value that is not as its annotation says. The text names its place: `resize(width): must be int, got 'wide'`."""
+    """A value does not match its annotation. The message starts with its path: `resize(width): must be int, got 'wide'`."""
 
-    def __init__(self, place: str, reason: str) -> None:
-        super().__init__(reason if reason.startswith(place) else f"{place}: {reason}")
-        self.place = place
+    def __init__(self, path: str, reason: str) -> None:
+        super().__init__(reason if reason.startswith(path) else f"{path}: {reason}")
+
+    def __reduce__(self) -> tuple[typing.Any, ...]:
+        return Mismatch, ("", f"{self}")
 
     @staticmethod
-    def wanted(name: str, value: typing.Any, place: str) -> Mismatch:
-        return Mismatch(place, f"must be {name}, got {value!a:.80}")
+    def expected(name: str, value: typing.Any, path: str) -> Mismatch:
+        return Mismatch(path, f"must be {name}, got {value!a:.80}")
 
 
-#: Both get a value and its place.
+#: Takes a value and its path, which is for error messages.
 Converter = collections.abc.Callable[[typing.Any, str], typing.Any]
-JSON_KINDS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "text", list: "array", dict: "object"}
+JSON_KINDS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "string", list: "array", dict: "object"}
 ANY_JSON_KIND = frozenset(JSON_KINDS.values())
+_JSON_OBJECT = frozenset({"object"})
+_JSON_CONTAINERS = (dict, list, tuple)
 
 
 def _identity(value: typing.Any, _: str) -> typing.Any:
@@ -456,61 +790,125 @@ def _identity(value: typing.Any, _: str) -> typing.Any:
 
 @dataclasses.dataclass(eq=False)
 class Serializer:
-    """How values of a type travel: `out` makes JSON of one, and `back` makes it anew. Both raise `_Misfit`."""
+    """Converts the values of one type: `dump` to JSON, and `load` from JSON. Both raise `Mismatch`."""
 
-    #: As messages say it.
+    #: The type's name in error messages.
     name: str
-    #: What may stand for it in JSON.
+    #: The kinds of JSON value that can stand for the type: values of `JSON_KINDS`.
     forms: frozenset[str]
     accepts: collections.abc.Callable[[typing.Any], bool] = lambda _: True
     write: Converter = _identity
     read: Converter = _identity
-    #: Of an object with certain members.
-    members: frozenset[str] | None = None
+    #: The JSON is the value itself.
+    is_verbatim: bool = False
+    #: For a type with fixed fields: their names, and a function that returns the keys of an object that are not among them.
+    field_names: frozenset[str] | None = None
+    unknown_keys: collections.abc.Callable[[dict[str, typing.Any]], set[str]] = lambda _: set()
 
-    def dump(self, value: typing.Any, place: str) -> typing.Any:
+    def dump(self, value: typing.Any, path: str) -> typing.Any:
         if not self.accepts(value):
-            raise Mismatch.wanted(self.name, value, place)
-        return self.write(value, place)
+            raise Mismatch.expected(self.name, value, path)
+        return self.write(value, path)
 
-    def load(self, value: typing.Any, place: str) -> typing.Any:
-        if JSON_KINDS.get(type(value)) not in self.forms:
-            raise Mismatch.wanted(self.name, value, place)
-        return self.read(value, place)
+    def load(self, data: typing.Any, path: str) -> typing.Any:
+        if not self.can_load(data):
+            raise Mismatch.expected(self.name, data, path)
+        return self.read(data, path)
 
-    def is_like(self, other: Serializer) -> bool:
-        """Whether the same JSON may stand for different values of both. Where both ways are one, the JSON is the value."""
-        if self.write is self.read and other.write is other.read:
+    def can_load(self, data: typing.Any) -> bool:
+        return JSON_KINDS.get(type(data)) in self.forms
+
+    def is_ambiguous_with(self, other: Serializer) -> bool:
+        """Whether the same JSON can stand for different values of the two types."""
+        if self.is_verbatim and other.is_verbatim or not self.forms & other.forms:
             return False
-        return bool(self.forms & other.forms) and (self.members is None or other.members is None or self.members == other.members)
+        return self.field_names is None or other.field_names is None or self.field_names == other.field_names
 
 
-PASSTHROUGH = Serializer("anything", ANY_JSON_KIND)
+class _ModelSerializer(Serializer):
+    def can_load(self, data: typing.Any) -> bool:
+        # A root model, or one with a custom serializer, can be any kind of JSON.
+        return True
+
+
+def _reload(read: Converter, data: typing.Any, path: str) -> typing.Any:
+    """The value that the receiver of `data` gets. It shares no objects with the original, which a constructor might modify."""
+    copy = json.loads(to_json(data, path))
+    try:
+        return read(copy, path)
+    except Exception as error:  # noqa: BLE001  Constructors and validators can raise anything.
+        reason = f"{error}".removeprefix(f"{path}: ")
+        raise Mismatch(path, f"the receiver could not rebuild this value. Its class must accept its own field values: {reason}") from None
+
+
+def _verified(read: Converter, value: typing.Any, data: typing.Any, path: str, is_result: bool = False) -> typing.Any:
+    """Returns `data` if reading it produces `value`."""
+    if difference := find_difference(value, _reload(read, data, path), path, is_result=is_result):
+        raise Mismatch(path, difference)
+    return data
+
+
+def _find_non_string_key(value: typing.Any) -> tuple[str, typing.Any] | None:
+    """The relative path of the first dict with a key that JSON would silently convert to a string, and that key."""
+    is_dict = isinstance(value, dict)
+    for key, item in value.items() if is_dict else enumerate(value):
+        if is_dict and type(key) is not str and isinstance(key, (int, float, type(None))):
+            return "", key
+        if isinstance(item, _JSON_CONTAINERS) and (found := _find_non_string_key(item)):
+            return (f".{key}" if is_dict else f"[{key}]") + found[0], found[1]
+    return None
+
+
+def _write_unannotated(value: typing.Any, path: str) -> typing.Any:
+    if isinstance(value, _JSON_CONTAINERS):
+        try:
+            found = _find_non_string_key(value)
+        except RecursionError:
+            # `to_json` reports the cycle, with its path.
+            return value
+        if found:
+            fix = f"Use string keys, or annotate the key type, as in dict[{type(found[1]).__name__}, ...]"
+            raise Mismatch(path, f"{path}{found[0]}: the key {found[1]!r} would arrive as a string. {fix}")
+    return value
+
+
+PASSTHROUGH = Serializer("anything", ANY_JSON_KIND, is_verbatim=True)
+_UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, is_verbatim=True)
 
 
 def _scalar(
-    kind: type, write: collections.abc.Callable[[typing.Any], typing.Any], read: collections.abc.Callable[[typing.Any], typing.Any],
-    forms: collections.abc.Iterable[str] = ("text",), name: str = "",
+    kind: type, encode: collections.abc.Callable[[typing.Any], typing.Any], decode: collections.abc.Callable[[typing.Any], typing.Any],
+    forms: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
 ) -> Serializer:
-    """Of what a text or a number stands for."""
-    # For Python a moment is a date, too. It would lose its time.
-    others = datetime.datetime if kind is datetime.date else ()
+    """For a type that is sent as one string or number."""
+    # A datetime is an instance of date, but would lose its time.
+    rejected = datetime.datetime if kind is datetime.date else ()
     name = name or kind.__name__
+    # `Path()` returns a subclass.
+    exact_type = type(kind()) if kind in (pathlib.Path, pathlib.PurePath) else kind
 
-    def back(value: typing.Any, place: str) -> typing.Any:
+    def read(data: typing.Any, path: str) -> typing.Any:
         try:
-            return read(value)
+            return decode(data)
         except (ArithmeticError, ValueError):
-            raise Mismatch.wanted(name, value, place) from None
+            raise Mismatch.expected(name, data, path) from None
 
-    return Serializer(
-        name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, others), lambda value, _: write(value), back)
+    def write(value: typing.Any, path: str) -> typing.Any:
+        return encode(value) if is_lossless and type(value) is exact_type else _verified(read, value, encode(value), path)
+
+    return Serializer(name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
+
+
+def _format_datetime(value: datetime.datetime) -> str:
+    """A lowercase separator, which RFC 3339 allows, stands for `fold=1`: `datetime.now()` in the hour that a DST change repeats."""
+    return datetime.datetime.isoformat(value, "t" if value.fold and value.tzinfo is None else "T")
 
 
 def _parse_datetime(text: str) -> datetime.datetime:
-    """By RFC 3339, of which Python 3.10 reads a part."""
+    """Parses RFC 3339, of which `fromisoformat` in Python 3.10 accepts only a subset."""
     text = re.sub(r"\.(\d+)", lambda digits: f".{digits[1][:6]:0<6}", text)
-    return datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
+    value = datetime.datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text))
+    return value.replace(fold=1) if value.tzinfo is None and text[10:11] == "t" else value
 
 
 def to_seconds(duration: datetime.timedelta) -> float:
@@ -518,26 +916,39 @@ def to_seconds(duration: datetime.timedelta) -> float:
     return int(seconds) if seconds.is_integer() else seconds
 
 
-def _float(value: float, _: str) -> float:
-    return float(value)
+def _read_float(data: float, path: str) -> float:
+    try:
+        return float(data)
+    except OverflowError:
+        raise Mismatch(path, "is too large for a float. Annotate it as int | float") from None
+
+
+def _write_float(value: float, path: str) -> float:
+    converted = _read_float(value, path)
+    if isinstance(value, int) and converted != value:
+        raise Mismatch(path, f"{value} would be rounded to {converted!r}. Annotate it as int | float, or pass a float")
+    return converted
 
 
 _SCALARS: dict[typing.Any, Serializer] = {
-    type(None): Serializer("None", frozenset({"null"}), lambda value: value is None),
-    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool)),
-    int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool)),
+    type(None): Serializer("None", frozenset({"null"}), lambda value: value is None, is_verbatim=True),
+    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool), is_verbatim=True),
+    int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool), is_verbatim=True),
     float: Serializer(
-        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool), _float, _float),
-    str: Serializer("str", frozenset({"text"}), lambda value: isinstance(value, str)),
-    datetime.datetime: _scalar(datetime.datetime, datetime.datetime.isoformat, _parse_datetime),
+        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool),
+        _write_float, _read_float, is_verbatim=True),
+    str: Serializer("str", frozenset({"string"}), lambda value: isinstance(value, str), is_verbatim=True),
+    datetime.datetime: _scalar(datetime.datetime, _format_datetime, _parse_datetime),
     datetime.date: _scalar(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
-    datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat),
-    datetime.timedelta: _scalar(datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float")),
+    # A time has no UTC offset in a zone with DST, and a float cannot hold the microseconds of a very long duration.
+    datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat, is_lossless=False),
+    datetime.timedelta: _scalar(
+        datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float"), is_lossless=False),
     decimal.Decimal: _scalar(decimal.Decimal, str, decimal.Decimal),
     uuid.UUID: _scalar(uuid.UUID, str, uuid.UUID),
     bytes: _scalar(bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, validate=True)),
 }
-#: What an annotation accepts, and what is made for it.
+#: For each annotation, the types that it accepts and the type that arrives.
 _ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
     list: (list, list), tuple: (tuple, tuple), set: (set, set), frozenset: (frozenset, frozenset),
     collections.abc.Sequence: ((list, tuple), list), collections.abc.Set: ((set, frozenset), frozenset),
@@ -545,189 +956,330 @@ _ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
 
 
 class SerializerFactory:
-    """Makes the shapes of types. `of` raises `TypeError` for one that cannot travel, with its place.
+    """Builds serializers from annotations. `of` raises `TypeError` for an unsupported annotation.
 
-    `is_loose`: only dataclasses and what is made of them are looked at. Anything else is passed on as it is.
+    - `is_raw`: for raw payloads. Only dataclasses and their contents are converted, and other values pass through.
+    - `is_result`: for return values, which cannot be retried. A reader ignores fields that a newer worker has added, and unannotated values
+      get the usual conversions of `json.dumps`.
     """
 
-    def __init__(self, *, is_loose: bool = False) -> None:
-        self.is_loose = is_loose
-        #: Those that may contain themselves.
-        self.records: dict[typing.Any, Serializer] = {}
+    def __init__(self, *, is_raw: bool = False, is_result: bool = False) -> None:
+        self.is_raw = is_raw
+        self.is_result = is_result
+        #: Lets a recursive type refer to its own serializer.
+        self._records: dict[typing.Any, Serializer] = {}
 
-    def of(self, kind: typing.Any, place: str) -> Serializer:
+    def of(self, kind: typing.Any, path: str) -> Serializer:
 
         origin, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
         if origin in (typing.Union, types.UnionType):
-            return self.union(arguments, place)
-        if dataclasses.is_dataclass(origin) and (self.is_loose or origin is not Context):
-            nothing = dataclasses.MISSING
-            return self.record(origin, {
-                field.name: field.default is nothing and field.default_factory is nothing for field in dataclasses.fields(origin) if field.init
-            }, place)
-        if self.is_loose:
-            return self.loose(kind, origin, arguments, place)
+            return self._union(arguments, path)
+        if dataclasses.is_dataclass(origin) and (self.is_raw or origin is not Context):
+            return self._records.get(origin) or _Record(self, origin, path).serializer
+        if self.is_raw:
+            return self._raw(kind, origin, arguments, path)
         if origin in (typing.Any, object) or isinstance(origin, typing.TypeVar):
-            return PASSTHROUGH
+            return PASSTHROUGH if self.is_result else _UNANNOTATED
         if origin in _SCALARS:
             return _SCALARS[origin]
         if origin in _ARRAYS:
-            return self.array(origin, arguments, place)
+            return self._array(origin, arguments, path)
         if origin in (dict, collections.abc.Mapping):
-            return self.mapping(arguments, place)
+            return self._mapping(arguments, path)
         if origin is typing.Literal and all(type(value) in (str, int, bool, type(None)) for value in arguments):
-            return self.choice(" or ".join(f"{value!r}" for value in arguments), arguments)
-        # Aliases, `NewType`, and what only says more of a type.
+            return _literal_serializer(arguments)
+        # Type aliases, `NewType` and qualifiers stand for the type that they wrap.
         inner = getattr(origin, "__value__", None) or getattr(origin, "__supertype__", None)
         if inner or getattr(origin, "__name__", "") in ("Annotated", "Required", "NotRequired", "ReadOnly"):
-            return self.of(inner or arguments[0], place)
-        if isinstance(origin, type) and (shape := self.special(origin, place)):
-            return shape
-        cure = "use `apus.current` in its place" if kind is Context else "a dataclass of what JSON has can"
-        raise TypeError(f"{place}: values of type {getattr(kind, '__name__', kind)} cannot travel: {cure}")
+            return self.of(inner or arguments[0], path)
+        if isinstance(origin, type) and (serializer := self._class(origin, path)):
+            return serializer
+        fix = "use `apus.current` instead" if kind is Context else "pass an id, or a dataclass with supported fields"
+        raise TypeError(f"{path}: values of type {getattr(kind, '__name__', kind)} cannot be serialized: {fix}")
 
-    def special(self, kind: typing.Any, place: str) -> Serializer | None:
+    def _class(self, kind: typing.Any, path: str) -> Serializer | None:
         if issubclass(kind, pathlib.PurePath):
             return _scalar(kind, os.fspath, kind)
         if issubclass(kind, enum.Enum) and all(type(member.value) in (str, int, float, bool, type(None)) for member in kind):
             values = [member.value for member in kind]
             name = f"{kind.__name__} ({' or '.join(map(repr, values)):.200})"
             return _scalar(kind, operator.attrgetter("value"), kind, [JSON_KINDS[type(value)] for value in values], name)
-        if typing.is_typeddict(kind):
-            return self.record(kind, {name: name in kind.__required_keys__ for name in kind.__annotations__}, place)
-        if issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
-            return self.record(kind, {name: name not in kind._field_defaults for name in kind._fields}, place)
-        if hasattr(kind, "model_validate_json"):
-            # Of pydantic.
-            return Serializer(
-                kind.__name__, frozenset({"object"}), lambda value: type(value) is kind,
-                lambda value, _: value.model_dump(mode="json", by_alias=True, round_trip=True),
-                lambda value, place: _construct(kind.model_validate_json, place, to_json(value)), frozenset(kind.model_fields))
-        return None
+        if typing.is_typeddict(kind) or issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
+            return self._records.get(kind) or _Record(self, kind, path).serializer
+        return _model_serializer(kind, self.is_result) if hasattr(kind, "model_validate_json") else None
 
-    def loose(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
+    def _raw(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         if kind in (int, str, bool, float):
             return _SCALARS[kind]
         if origin is list and arguments:
-            shape = self.array(list, arguments, place)
+            container = self._array(list, arguments, path)
         elif origin is dict and len(arguments) == 2:
-            shape = self.mapping((typing.Any, arguments[1]), place)
+            container = self._mapping((typing.Any, arguments[1]), path)
         else:
             return PASSTHROUGH
-        return Serializer("", ANY_JSON_KIND, read=lambda value, place: shape.load(value, place) if isinstance(value, origin) else value)
+        return Serializer("", ANY_JSON_KIND, read=lambda data, path: container.load(data, path) if isinstance(data, origin) else data)
 
-    def union(self, kinds: tuple[typing.Any, ...], place: str) -> Serializer:
-        if self.is_loose and (len(kinds) > 2 or type(None) not in kinds):
+    def _union(self, kinds: tuple[typing.Any, ...], path: str) -> Serializer:
+        if self.is_raw and (len(kinds) > 2 or type(None) not in kinds):
             return PASSTHROUGH
-        # What takes less comes first: 3 is a `float`, too, and an object may lack members that have defaults.
-        shapes = [_SCALARS[kind] if kind is type(None) else self.of(kind, place) for kind in kinds]
-        shapes.sort(key=lambda shape: (shape.name == "float", len(shape.members or ()), shape.name != "None"))
-        for index, shape in enumerate(shapes):
-            for other in [] if self.is_loose else shapes[:index]:
-                if shape.is_like(other):
-                    raise TypeError(f"{place}: JSON cannot tell {other.name} from {shape.name}: name one of them")
+        # The narrowest member goes first: 3 is also a valid float, and an object may omit fields that have defaults.
+        members = [_SCALARS[kind] if kind is type(None) else self.of(kind, path) for kind in kinds]
+        members.sort(key=lambda member: (member.name == "float", len(member.field_names or ()), member.name != "None"))
+        for index, member in enumerate(members):
+            for other in [] if self.is_raw else members[:index]:
+                if member.is_ambiguous_with(other):
+                    raise TypeError(f"{path}: JSON cannot distinguish {other.name} from {member.name}: annotate only one of them")
+        return _union_serializer(members, self.is_result)
 
-        def carry(way: str) -> Converter:
-            def carry(value: typing.Any, place: str) -> typing.Any:
-                inner: TypeError | None = None
-                for shape in shapes:
-                    try:
-                        return getattr(shape, way)(value, place)
-                    except Mismatch as misfit:
-                        # What is wrong within a value says more than that the value is.
-                        inner = inner if misfit.place == place else misfit
-                raise inner or Mismatch.wanted(name, value, place)
-
-            return carry
-
-        name, forms = " or ".join(shape.name for shape in shapes), frozenset().union(*(shape.forms for shape in shapes))
-        return Serializer(name, ANY_JSON_KIND if self.is_loose else forms, write=carry("dump"), read=carry("load"))
-
-    @staticmethod
-    def choice(name: str, values: tuple[typing.Any, ...]) -> Serializer:
-        def carry(value: typing.Any, place: str) -> typing.Any:
-            # Of equal values, such as `True` and 1, the type counts.
-            if not any(type(value) is type(one) and value == one for one in values):
-                raise Mismatch.wanted(name, value, place)
-            return value
-
-        return Serializer(name, frozenset(JSON_KINDS[type(value)] for value in values), write=carry, read=carry)
-
-    def array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
-        accepted, made = _ARRAYS[origin]
+    def _array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
+        accepted, constructor = _ARRAYS[origin]
         is_fixed = origin is tuple and bool(arguments) and arguments[-1] is not Ellipsis
-        shapes = [self.of(kind, f"{place}[{index if is_fixed else '...'}]")
-                  for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
+        elements = [self.of(kind, f"{path}[{index if is_fixed else '...'}]")
+                    for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
 
-        def each(way: str, values: typing.Any, place: str) -> list[typing.Any]:
-            if is_fixed and len(values) != len(shapes):
-                raise Mismatch(place, f"must have {len(shapes)} elements, got {len(values)}")
-            return [getattr(shapes[index if is_fixed else 0], way)(value, f"{place}[{index}]") for index, value in enumerate(values)]
+        def convert(method: str, values: typing.Any, path: str) -> list[typing.Any]:
+            if is_fixed and len(values) != len(elements):
+                raise Mismatch(path, f"must have {len(elements)} elements, got {len(values)}")
+            return [getattr(elements[index if is_fixed else 0], method)(value, f"{path}[{index}]") for index, value in enumerate(values)]
 
-        def write(value: typing.Any, place: str) -> list[typing.Any]:
-            values = each("dump", value, place)
-            # Each process has an order of its own for sets, and the same request has to read the same.
-            return sorted(values, key=json.dumps) if isinstance(value, (set, frozenset)) else values
+        def write(value: typing.Any, path: str) -> list[typing.Any]:
+            data = convert("dump", value, path)
+            if not isinstance(value, (set, frozenset)):
+                return data
+            if not self.is_result and any(isinstance(item, tuple) for item in data):
+                raise Mismatch(path, "its tuples would arrive as lists, which a set cannot hold. Annotate them, as in set[tuple[int, int]]")
+            # The order of a set differs between processes, and an idempotency key needs equal calls to have equal payloads.
+            return sorted(data, key=lambda item: json.dumps(item, default=repr))
 
         return Serializer(
             origin.__name__, frozenset({"array"}), lambda value: isinstance(value, accepted), write,
-            lambda value, place: made(each("load", value, place)))
+            lambda data, path: constructor(convert("load", data, path)))
 
-    def mapping(self, arguments: tuple[typing.Any, ...], place: str) -> Serializer:
-        key, element = (self.of(kind, f"{place}[...]") for kind in arguments or (typing.Any, typing.Any))
-        is_text = key is PASSTHROUGH or key.forms == {"text"}
-        if not is_text and key.forms & {"text", "array", "object"}:
-            raise TypeError(f"{place}: keys of JSON are texts, and {key.name} is more than that")
+    def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
+        keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
+        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.forms == {"string"}
+        if not has_string_keys and keys.forms & {"string", "array", "object"}:
+            raise TypeError(f"{path}: {keys.name} cannot be the key of a JSON object: use one scalar type, or a list of pairs")
 
-        def write(value: typing.Any, place: str) -> dict[typing.Any, typing.Any]:
-            keys = [key.dump(name, f"{place}: the key {name!a:.80}") for name in value]
-            return {name if is_text else json.dumps(name): element.dump(inner, f"{place}.{name}") for name, inner in zip(keys, value.values())}
+        def write(value: typing.Any, path: str) -> dict[typing.Any, typing.Any]:
+            if keys is _UNANNOTATED:
+                _write_unannotated(dict.fromkeys(value), path)
+            names = [keys.dump(key, f"{path}: the key {key!a:.80}") for key in value]
+            return {name if has_string_keys else json.dumps(name): items.dump(item, f"{path}.{name}") for name, item in zip(names, value.values())}
 
-        def read(value: dict[str, typing.Any], place: str) -> dict[typing.Any, typing.Any]:
-            return {key.load(name if is_text else json.loads(name), f"{place}: the key {name!a:.80}"): element.load(inner, f"{place}.{name}")
-                    for name, inner in value.items()}
+        def read_key(name: str, path: str) -> typing.Any:
+            try:
+                return keys.load(name if has_string_keys else json.loads(name), path)
+            except ValueError:
+                raise Mismatch.expected(keys.name, name, path) from None
 
-        return Serializer("dict", frozenset({"object"}), lambda value: isinstance(value, collections.abc.Mapping), write, read)
+        def read(data: dict[str, typing.Any], path: str) -> dict[typing.Any, typing.Any]:
+            # An earlier version of the function may have had a model here.
+            return {read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
+                    for name, item in data.items() if name != UNSET_MEMBER}
 
-    def record(self, kind: typing.Any, members: dict[str, bool], place: str) -> Serializer:
-        """`members`: which of them are required."""
-        if kind in self.records:
-            return self.records[kind]
-        is_dict = typing.is_typeddict(kind)
-        shapes: dict[str, Serializer] = {}
-
-        def each(way: str, value: dict[str, typing.Any], place: str) -> dict[str, typing.Any]:
-            said = [f"{place}.{name} is missing" for name, is_required in members.items() if is_required and name not in value]
-            said += [f"{place} has no field {name!r}" for name in sorted(set(value) - set(members))]
-            if said:
-                raise Mismatch(place, "; ".join(said))
-            return {name: getattr(shapes[name], way)(inner, f"{place}.{name}") for name, inner in value.items()}
-
-        shape = self.records[kind] = Serializer(
-            kind.__name__, frozenset({"object"}), lambda value: type(value) is (dict if is_dict else kind),
-            lambda value, place: each("dump", value if is_dict else {name: getattr(value, name) for name in members}, place),
-            lambda value, place: (kind if self.is_loose else functools.partial(_construct, kind, place))(**each("load", value, place)),
-            frozenset(members))
-        hints = typing.get_type_hints(kind, include_extras=is_dict)
-        if is_dict:
-            # Python does not see it where annotations are texts.
-            said = {name: getattr(typing.get_origin(hints[name]), "__name__", "") for name in members}
-            members |= {name: word == "Required" for name, word in said.items() if word in ("Required", "NotRequired")}
-        shapes |= {name: self.of(hints[name], f"{place}.{name}") for name in members}
-        return shape
+        return Serializer("dict", _JSON_OBJECT, lambda value: isinstance(value, collections.abc.Mapping), write, read)
 
 
-def _construct(make: collections.abc.Callable[..., A], place: str, *arguments: typing.Any, **members: typing.Any) -> A:
-    """What a class of the user makes, which may have reasons of its own to refuse."""
-    try:
-        return make(*arguments, **members)
-    except ValueError as error:
-        raise Mismatch(place, f"{error}") from None
+def _literal_serializer(values: tuple[typing.Any, ...]) -> Serializer:
+    name = " or ".join(f"{value!r}" for value in values)
+
+    def accepts(value: typing.Any) -> bool:
+        # `True == 1`, so the type is compared too.
+        return any(type(value) is type(allowed) and value == allowed for allowed in values)
+
+    def read(data: typing.Any, path: str) -> typing.Any:
+        if not accepts(data):
+            raise Mismatch.expected(name, data, path)
+        return data
+
+    return Serializer(name, frozenset(JSON_KINDS[type(value)] for value in values), accepts, read=read, is_verbatim=True)
+
+
+def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
+    name = " or ".join(member.name for member in members)
+    has_several_records = sum(member.field_names is not None for member in members) > 1
+    has_model = any(isinstance(member, _ModelSerializer) for member in members)
+    # Only records and models can read the JSON of another member.
+    needs_round_trip = has_several_records or has_model and sum(member.name != "None" for member in members) > 1
+
+    def load_member(member: Serializer, data: typing.Any, path: str) -> typing.Any:
+        # A member that ignores unknown keys must not claim the object of another member, which may exist only in newer code.
+        if has_several_records and isinstance(data, dict) and (unknown := member.unknown_keys(data)):
+            raise Mismatch(path, f"{path} has no field {min(unknown)!r}")
+        return member.load(data, path)
+
+    def first_match(
+        candidates: list[Serializer], convert: collections.abc.Callable[[Serializer, typing.Any, str], typing.Any], value: typing.Any, path: str,
+    ) -> typing.Any:
+        errors = []
+        for member in candidates:
+            try:
+                return convert(member, value, path)
+            except Mismatch as error:
+                errors.append((member.name, error))
+        if len(errors) > 1:
+            raise Mismatch(path, f"{path} matches no member of its union. " + ". ".join(f"As {member}: {error}" for member, error in errors))
+        raise errors[0][1] if errors else Mismatch.expected(name, value, path)
+
+    def read(data: typing.Any, path: str) -> typing.Any:
+        return first_match([member for member in members if member.can_load(data)], load_member, data, path)
+
+    def write(value: typing.Any, path: str) -> typing.Any:
+        data = first_match([member for member in members if member.accepts(value)], Serializer.dump, value, path)
+        return _verified(read, value, data, path, is_result) if needs_round_trip or data is None and value is not None else data
+
+    return (_ModelSerializer if has_model else Serializer)(
+        name, frozenset().union(*(member.forms for member in members)),
+        lambda value: any(member.accepts(value) for member in members), write, read)
+
+
+def _model_serializer(kind: typing.Any, is_result: bool) -> Serializer:
+    def read(data: typing.Any, path: str) -> typing.Any:
+        try:
+            return load_model(kind, data)
+        except ValueError as error:
+            raise Mismatch(path, f"{error}") from None
+
+    def write(model: typing.Any, path: str) -> typing.Any:
+        missing = [name for name, info in kind.model_fields.items() if info.exclude and info.is_required()]
+        if missing and not is_result:
+            raise Mismatch(path, f"{path}.{missing[0]}: {EXCLUDED_FIELD_ERROR}")
+        try:
+            for data in model_encodings(model, path):
+                try:
+                    if not is_result:
+                        return _verified(read, model, data, path)
+                    # Programs in any language read results, so these have no member of the library's own.
+                    plain = without_unset_members(data)
+                    # A result without a required field cannot be read as its model, but it can as JSON.
+                    return plain if missing else _verified(read, model, plain, path, is_result)
+                except (Mismatch, NotJSON) as error:
+                    failure = error
+        except ValueError as error:
+            raise Mismatch(path, f"{error}") from None
+        raise failure
+
+    return _ModelSerializer(
+        kind.__name__, _JSON_OBJECT, lambda value: type(value) is kind, write, read,
+        field_names=frozenset(kind.model_fields), unknown_keys=functools.partial(unknown_model_keys, kind))
+
+
+class _Record:
+    """Converts a dataclass, `TypedDict` or `NamedTuple` to and from a JSON object."""
+
+    def __init__(self, factory: SerializerFactory, kind: typing.Any, path: str) -> None:
+        self.factory = factory
+        self.kind = kind
+        self.is_dict = typing.is_typeddict(kind)
+        self.hints = typing.get_type_hints(kind, include_extras=self.is_dict)
+        #: The constructor's parameters, and whether each is required.
+        self.parameters = self._find_parameters()
+        fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) and not factory.is_raw else ()
+        self.non_init_fields = {field.name: field for field in fields if not field.init}
+        self.has_custom_construction = bool(fields) and self._detect_custom_construction()
+        self.serializer = factory._records[kind] = Serializer(
+            kind.__name__, _JSON_OBJECT, lambda value: type(value) is (dict if self.is_dict else kind), self.write, self.read,
+            field_names=frozenset(self.parameters), unknown_keys=self.unknown_keys)
+        self.serializers = {name: factory.of(self.hints.get(name, typing.Any), f"{path}.{name}") for name in self.parameters}
+
+    def _find_parameters(self) -> dict[str, bool]:
+        kind = self.kind
+        if self.is_dict:
+            # `__required_keys__` misses these qualifiers in string annotations.
+            qualifiers = {name: getattr(typing.get_origin(hint), "__name__", "") for name, hint in self.hints.items()}
+            return {name: word == "Required" or word != "NotRequired" and name in kind.__required_keys__ for name, word in qualifiers.items()}
+        if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+            return {name: name not in kind._field_defaults for name in kind._fields}
+        return {field.name: field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+                for field in dataclasses.fields(kind) if field.init}
+
+    def _detect_custom_construction(self) -> bool:
+        """Whether constructing the dataclass may do more than store its arguments."""
+        kind = self.kind
+        attributes = [vars(base).get(name) for base in kind.__mro__ for name in self.parameters]
+        return (
+            hasattr(kind, "__post_init__") or len(kind.__dataclass_fields__) != len(self.parameters)
+            or getattr(getattr(kind.__init__, "__code__", None), "co_filename", "") != "<string>"
+            or kind.__setattr__ is not object.__setattr__ and not kind.__dataclass_params__.frozen
+            or any(hasattr(attribute, "__set__") and not isinstance(attribute, types.MemberDescriptorType) for attribute in attributes))
+
+    def unknown_keys(self, data: dict[str, typing.Any]) -> set[str]:
+        return {key for key in data if key not in self.parameters and key not in self.non_init_fields and key != UNSET_MEMBER}
+
+    def _check_keys(self, data: dict[str, typing.Any], path: str, *, allows_unknown: bool) -> None:
+        if data.keys() == self.parameters.keys():
+            return
+        problems = [f"{path}.{name} is missing" for name, is_required in self.parameters.items() if is_required and name not in data]
+        problems += [] if allows_unknown else [f"{path} has no field {name!r}" for name in sorted(self.unknown_keys(data), key=str)]
+        if problems:
+            raise Mismatch(path, "; ".join(problems))
+
+    def _field_serializer(self, name: str, path: str) -> Serializer:
+        """Built on first use for `init=False` fields, which may have any type as long as the constructor recreates them."""
+        if name in self.serializers:
+            return self.serializers[name]
+        try:
+            # A separate factory, because a failure leaves incomplete serializers behind.
+            self.serializers[name] = SerializerFactory(is_result=self.factory.is_result).of(self.hints[name], f"{path}.{name}")
+        except TypeError as error:
+            raise Mismatch(path, f"{error}. If the field is only a cache, mark it with compare=False") from None
+        return self.serializers[name]
+
+    def write(self, value: typing.Any, path: str) -> dict[str, typing.Any]:
+        if self.is_dict:
+            self._check_keys(value, path, allows_unknown=False)
+            return {name: self.serializers[name].dump(item, f"{path}.{name}") for name, item in value.items() if name != UNSET_MEMBER}
+        data = {name: self.serializers[name].dump(getattr(value, name), f"{path}.{name}") for name in self.parameters}
+        if self.non_init_fields:
+            data |= self._write_non_init_fields(value, _reload(self.read, data, path), path)
+        has_other_attributes = len(getattr(value, "__dict__", ())) > len(data)
+        needs_round_trip = self.has_custom_construction or has_other_attributes
+        return _verified(self.read, value, data, path, self.factory.is_result) if needs_round_trip else data
+
+    def _write_non_init_fields(self, value: typing.Any, copy: typing.Any, path: str) -> dict[str, typing.Any]:
+        """Only those that the constructor does not recreate, because earlier releases reject a payload that has one."""
+        data = {}
+        for name, field in self.non_init_fields.items():
+            item = getattr(value, name, ABSENT)
+            # With `compare=False`, a field may be a cache of any type, or a reference back to the parent object.
+            if item is ABSENT or not field.compare and dataclasses.is_dataclass(item):
+                continue
+            differs = not is_exact_copy(item, getattr(copy, name, ABSENT))
+            # A factory that reads the clock, such as `date.today`, agrees with the copy now but not in the worker.
+            may_vary = field.default_factory is not dataclasses.MISSING and isinstance(item, (str, int, float, datetime.date)) and bool(item)
+            if not differs and not may_vary:
+                continue
+            with contextlib.suppress(*([Mismatch, NotJSON] if not differs or not field.compare else [])):
+                dumped = self._field_serializer(name, path).dump(item, f"{path}.{name}")
+                to_json(dumped, f"{path}.{name}")
+                data[name] = dumped
+        return data
+
+    def read(self, data: dict[str, typing.Any], path: str) -> typing.Any:
+        self._check_keys(data, path, allows_unknown=self.factory.is_result)
+        arguments = {name: self.serializers[name].load(item, f"{path}.{name}") for name, item in data.items() if name in self.parameters}
+        try:
+            value = self.kind(**(aliased_arguments(self.kind, arguments) if "__pydantic_fields__" in vars(self.kind) and not self.factory.is_raw
+                                 else arguments))
+        except ValueError as error:
+            # For a raw payload, the error counts as one of the task function.
+            if self.factory.is_raw:
+                raise
+            raise Mismatch(path, f"{error}") from None
+        for name in self.non_init_fields:
+            if name in data:
+                # This also works for a frozen dataclass.
+                object.__setattr__(value, name, self._field_serializer(name, path).load(data[name], f"{path}.{name}"))
+        return value
 
 
 # apus/options.py
 
 TaskId: typing.TypeAlias = "str | TaskHandle[typing.Any]"
+ScheduleOption = dict[str, typing.Any] | collections.abc.Sequence[dict[str, typing.Any]]
+#: The options that can be declared as defaults of a task type. All others are sent with each submission.
+TYPE_DEFAULT_OPTIONS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl")
 
 
 class TaskReference:
@@ -737,21 +1289,21 @@ class TaskReference:
 
 
 class Unique(typing.TypedDict, total=False):
-    """A task with the same key that has not begun takes a submission in."""
+    """Submissions with the same key are merged into the pending task."""
 
     key: str | Computed[str]
     on_repeat: typing.Literal["keep", "replace", "append"]
-    #: Of `keep`.
+    #: Only with `keep`.
     until: typing.Literal["start", "end"] | Duration
-    #: Of `replace`.
+    #: Only with `replace`.
     at_most: Duration
-    #: Both of `append`.
+    #: `size` and `align` apply only with `append`.
     size: int
     align: Duration
 
 
 class Options(typing.TypedDict, total=False):
-    """What a submission may say, as in `POST /api/tasks`."""
+    """The options of a submission: the fields of `POST /api/tasks`."""
 
     queue: str | Computed[str]
     priority: int | str | Computed[int] | Computed[str]
@@ -777,31 +1329,31 @@ class Options(typing.TypedDict, total=False):
 
 
 class Policy(Options, total=False):
-    """What a decorator may say: the options of all submissions, and more."""
+    """The options of the `task` decorator: defaults for all submissions, and settings of the function."""
 
-    #: The type of its tasks, if that is not to be the function's name: "mails.send".
+    #: The task type, such as "mails.send". The default is the function's name.
     task_type: str
-    #: What `python -m apus worker` runs the function in. One that is `async` runs on the loop.
+    #: Where `python -m apus worker` runs the function. An `async` function runs on the event loop.
     runs: typing.Literal["process", "thread"]
-    #: `cron` or `every`.
-    schedule: dict[str, typing.Any]
-    #: For how many seconds a chunk waits for more tasks, once it has one.
+    #: `cron(...)`, `every(...)`, or a list of them.
+    schedule: ScheduleOption
+    #: How many seconds a chunk waits for more tasks after the first.
     within: Duration
-    #: Earlier names of the function, whose tasks it runs, too.
+    #: Earlier task types of the function, which it also runs.
     former: tuple[str, ...]
-    #: Exceptions that no retry can help.
+    #: Exceptions that fail the task without a retry.
     final: tuple[type[BaseException], ...]
-    #: Both of a queue of its own.
+    #: `concurrency` and `rate_limit` give the function its own queue with that limit.
     concurrency: int
     rate_limit: float
 
 
 def option_to_json(value: typing.Any) -> typing.Any:
-    """An option as the HTTP API has it."""
+    """Converts an option to its form in the HTTP API."""
     if isinstance(value, datetime.timedelta):
         return to_seconds(value)
     if isinstance(value, datetime.datetime):
-        # One without a time zone is by the clock of this machine.
+        # A naive datetime is in the local time zone.
         return value.astimezone().isoformat()
     if isinstance(value, TaskReference):
         return value.id
@@ -814,16 +1366,16 @@ def options_to_json(options: collections.abc.Mapping[str, typing.Any]) -> dict[s
     return {name: option_to_json(value) for name, value in options.items()}
 
 
-def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], place: str) -> dict[str, typing.Any]:
+def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], owner: str) -> dict[str, typing.Any]:
     for name in options:
         if name not in names:
-            near = difflib.get_close_matches(name, names, 1)
-            raise TypeError(f"{place}: there is no option {name!r}" + (f", did you mean {near[0]!r}?" if near else ""))
+            similar = difflib.get_close_matches(name, names, 1)
+            raise TypeError(f"{owner}: there is no option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
     return options
 
 
-def as_list(given: typing.Any) -> list[typing.Any]:
-    return [given] if isinstance(given, (str, TaskReference)) else list(given)
+def as_list(value: typing.Any) -> list[typing.Any]:
+    return [value] if isinstance(value, (str, TaskReference)) else list(value)
 
 
 # apus/transport/http.py
@@ -1323,6 +1875,57 @@ def restore_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[st
     return sums
 
 
+# apus/callables.py
+
+_LRU_CACHE_WRAPPER = type(functools.lru_cache(len))
+
+
+def underlying_function(function: Handler) -> Handler:
+    """The function or method whose code and annotations apply to a call."""
+    while isinstance(function, (functools.partial, _LRU_CACHE_WRAPPER)):
+        function = function.func if isinstance(function, functools.partial) else function.__wrapped__
+    if inspect.isroutine(function) or isinstance(function, type) or not callable(function):
+        return function
+    # A decorator that is written as a class passes its arguments on to the function that it wraps.
+    return typing.cast(Handler, getattr(function, "__wrapped__", None) or _call_method(function))
+
+
+def _call_method(function: Handler) -> typing.Any:
+    return getattr(function, "__call__", None)  # noqa: B004
+
+
+def is_async_callable(function: Handler) -> bool:
+    while isinstance(function, functools.partial):
+        function = function.func
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(_call_method(function))
+
+
+def caches_coroutines(function: Handler) -> bool:
+    return isinstance(function, _LRU_CACHE_WRAPPER) and is_async_callable(function.__wrapped__)
+
+
+def task_signature(function: Handler) -> inspect.Signature:
+    """The parameters that a payload can fill. Keywords that a `partial` binds belong to the worker, and may be of any type."""
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        # Evaluating the annotations would fail for a class that is defined further down in the module.
+        signature = inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    else:
+        signature = inspect.signature(function)
+    bound = function.keywords if isinstance(function, functools.partial) else {}
+    return signature.replace(parameters=[parameter for name, parameter in signature.parameters.items() if name not in bound])
+
+
+def task_type_hints(function: Handler) -> dict[str, typing.Any]:
+    """Raises `NameError` if an annotation names something that is not defined yet."""
+    try:
+        return typing.get_type_hints(underlying_function(function))
+    except TypeError:
+        # Some callables, such as built-in functions, cannot have annotations.
+        return {}
+
+
 # apus/codec.py
 
 def is_encoded(value: typing.Any) -> bool:
@@ -1330,38 +1933,38 @@ def is_encoded(value: typing.Any) -> bool:
 
 
 class PlainCodec:
-    """Leaves values as they are, until `use_codec` puts another one in its place."""
+    """The default codec, which leaves values unchanged. `use_codec` replaces it."""
 
-    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
-        """A payload, result or checkpoint as nodes get it."""
+    def write(self, task_type: str, value: typing.Any, label: str) -> typing.Any:
+        """Encodes a payload, result or checkpoint. `label` names it in error messages."""
         return value
 
     def write_tasks(self, body: A, path: str = "/api/tasks") -> A:
-        """The same of all payloads in a request."""
+        """Encodes all payloads in a request body."""
         return body
 
     def read(self, value: typing.Any) -> typing.Any:
-        """Decodes what is encoded in a value, at any depth. What cannot be decoded stays."""
+        """Decodes encoded values at any depth. A value that cannot be decoded is left encoded."""
         return value
 
-    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
-        """Raises `Undecodable` if `read` has left something."""
-        # Payloads that have gathered are encoded one by one.
+    def require_decoded(self, value: typing.Any, label: str) -> typing.Any:
+        """Raises `Undecodable` if `read` has left a value encoded."""
+        # Merged payloads are encoded individually.
         if is_encoded(value) or isinstance(value, list) and any(map(is_encoded, value)):
-            raise Undecodable(f"the {place} is encoded, and this process has no codec: call apus.use_codec")
+            raise Undecodable(f"the {label} is encoded, and this process has no codec: call apus.use_codec")
         return value
 
-    def decoded(self, value: typing.Any, place: str) -> typing.Any:
-        return self.require_decoded(self.read(value), place)
+    def decoded(self, value: typing.Any, label: str) -> typing.Any:
+        return self.require_decoded(self.read(value), label)
 
     def decode_context(self, context: Context) -> None:
-        """Decodes what an attempt gets beside its payload. It may depend on tasks of others, whose results it never asks for."""
+        """Decodes the checkpoint and the results of other tasks. Those may use another codec, which is an error only if they are read."""
         object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
         object.__setattr__(context, "parents", self.read(context.parents))
         object.__setattr__(context, "awaited", self.read(context.awaited))
 
     def redact(self, reason: object) -> str:
-        """What nodes may hear of a reason that quotes a value."""
+        """The text to report to nodes for an error message that may quote a value."""
         return f"{reason}"
 
 
@@ -1373,34 +1976,34 @@ def current_codec() -> PlainCodec:
 
 
 _Transform = collections.abc.Callable[[bytes], bytes]
-#: Routes whose bodies have tasks. Those of subscriptions are left out: a node fills in their payloads.
+#: Routes whose bodies contain tasks. Subscriptions are not listed, because nodes fill in their payloads.
 _ROUTES_WITH_TASKS = ("/api/tasks", "/api/workflows", "/api/schedules")
-#: Members of schedules, workflows and steps that have tasks.
+#: Members of schedules, workflows and steps that contain tasks.
 _MEMBERS_WITH_TASKS = ("task", "tasks", "chain", "gather", "compensate", "on_success", "on_failure", "always")
-#: The type of tasks that clients complete, and of signals. No node reads their values.
+#: The type of signals and of tasks that clients complete. Nodes do not read their values.
 _WAIT_TYPE = "apus.wait"
 
 
 def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.Iterable[str] = ("*",)) -> None:
-    """Has all clients and workers of this process encode what tasks carry: `apus.use_codec(zlib.compress, zlib.decompress)`.
+    """Makes all clients and workers in this process encode task data: `apus.use_codec(zlib.compress, zlib.decompress)`.
 
-    - `encode`: gets JSON as bytes, and returns any bytes. `decode` does the opposite.
-    - `types`: whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Types that nodes run never are.
-      "apus.wait" stands for the values of `complete` and `signal`. Values of any type are decoded.
+    - `encode`: takes JSON as bytes, and returns any bytes. `decode` reverses it.
+    - `types`: the task types whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Built-in types are
+      never encoded. "apus.wait" stands for the values of `complete` and `signal`. Decoding applies to all types.
     """
     if not callable(encode) or not callable(decode):
         raise TypeError("use_codec takes two functions from bytes to bytes, such as zlib.compress and zlib.decompress")
     codec = Codec(encode, decode, (types,) if isinstance(types, str) else tuple(types))
-    # A pair that does not fit would make tasks that nobody can run.
+    # A mismatched pair would create tasks that no worker can run.
     sample = b'{"apus":"sample"}'
-    if (back := decode(codec.encoded(sample))) != sample:
-        raise ValueError(f"decode must undo encode: {sample!r} came back as {back!r:.80}")
+    if (decoded := decode(codec.encoded(sample))) != sample:
+        raise ValueError(f"decode must undo encode: {sample!r} came back as {decoded!r:.80}")
     global _installed_codec  # noqa: PLW0603
     _installed_codec = codec
 
 
 class _Undecoded(dict[str, str]):
-    """An encoded value that `decode` has refused. A list of tasks may have it, a handler never gets it."""
+    """An encoded value for which `decode` raised. It can appear in a task listing, but is never passed to a task function."""
 
     reason: str
 
@@ -1422,12 +2025,12 @@ class Codec(PlainCodec):
             return False
         return any(task_type == pattern or fnmatch.fnmatchcase(task_type, pattern) for pattern in self.types)
 
-    def write(self, task_type: str, value: typing.Any, place: str) -> typing.Any:
+    def write(self, task_type: str, value: typing.Any, label: str) -> typing.Any:
         if task_type == "apus.workflow":
             return self.write_tasks(value)
         if value is None or not self.covers(task_type):
             return value
-        return {ENCODED_MEMBER: base64.b64encode(self.encoded(to_json(value, place))).decode()}
+        return {ENCODED_MEMBER: base64.b64encode(self.encoded(to_json(value, label))).decode()}
 
     def write_tasks(self, body: typing.Any, path: str = _ROUTES_WITH_TASKS[0]) -> typing.Any:
         path = path.partition("?")[0]
@@ -1443,7 +2046,7 @@ class Codec(PlainCodec):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):
             return body
-        # Nodes know these fields under several names.
+        # Nodes accept several names for these fields.
         task_type = body.get("task_type") or body.get("type") or body.get("name") or ""
         unique = body.get("unique")
         key = unique.get("key") if isinstance(unique, dict) else unique
@@ -1456,26 +2059,26 @@ class Codec(PlainCodec):
     def read(self, value: typing.Any) -> typing.Any:
         if is_encoded(value):
             try:
-                # What comes out is the user's own, and is not searched again.
+                # The decoded value is user data, so it is not searched for further encoded values.
                 return json.loads(self.decode(base64.b64decode(value[ENCODED_MEMBER], validate=True)))
-            except Exception as error:  # noqa: BLE001  `whole` raises it. Its text might quote what is secret.
-                unread = _Undecoded(value)
-                unread.reason = type(error).__name__
-                return unread
+            except Exception as error:  # noqa: BLE001  `require_decoded` reports only its type, since the message might quote a secret.
+                undecoded = _Undecoded(value)
+                undecoded.reason = type(error).__name__
+                return undecoded
         if isinstance(value, dict):
             return {name: self.read(inner) for name, inner in value.items()}
         return [self.read(inner) for inner in value] if isinstance(value, list) else value
 
-    def require_decoded(self, value: typing.Any, place: str) -> typing.Any:
+    def require_decoded(self, value: typing.Any, label: str) -> typing.Any:
         if isinstance(value, _Undecoded):
-            raise Undecodable(f"the {place} cannot be decoded ({value.reason}): another codec or key has encoded it")
+            raise Undecodable(f"the {label} cannot be decoded ({value.reason}): another codec or key has encoded it")
         for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-            self.require_decoded(inner, place)
+            self.require_decoded(inner, label)
         return value
 
     def redact(self, reason: object) -> str:
         log.warning("%s", reason)
-        return "a value does not fit; the log of the worker says which, since a codec hides values from nodes"
+        return "a value does not match its annotation; see the worker's log, because a codec hides values from nodes"
 
 
 # apus/progress.py
@@ -1868,9 +2471,9 @@ def is_main_module_copy(known: Handler, function: Handler) -> bool:
 # apus/policy.py
 
 class Queue(str):
-    """The name of a queue, with its limits in the whole cluster, which hold once they are declared: `apus.Queue("images", concurrency=4)`."""
+    """A queue name with cluster-wide limits, which apply once they are declared: `apus.Queue("images", concurrency=4)`."""
 
-    #: As `PATCH /api/queues/NAME` takes them.
+    #: The body of `PATCH /api/queues/NAME`.
     settings: dict[str, typing.Any]
 
     def __new__(
@@ -1878,11 +2481,11 @@ class Queue(str):
         max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
         timeout: Duration | None = None, weight: int | None = None,
     ) -> Queue:
-        made = super().__new__(cls, name)
-        given = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
-                 "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
-        made.settings = options_to_json({setting: value for setting, value in given.items() if value is not None})
-        return made
+        queue = super().__new__(cls, name)
+        settings = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
+                    "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
+        queue.settings = options_to_json({setting: value for setting, value in settings.items() if value is not None})
+        return queue
 
     @property
     def name(self) -> str:
@@ -1890,216 +2493,270 @@ class Queue(str):
 
 
 def exponential(base: Duration = 1, *, max: Duration = 3600, jitter: float = 0.2) -> dict[str, typing.Any]:
-    """For `retry`: a rest of `base` seconds, then twice as long each time, and `max` at most."""
+    """Exponential backoff for `retry`: the delay starts at `base` seconds, and doubles up to `max`."""
     return options_to_json({"backoff": "exponential", "base": base, "max": max, "jitter": jitter})
 
 
-def cron(expression: str, time_zone: str = "UTC", **options: typing.Any) -> dict[str, typing.Any]:
-    """For `schedule`: `apus.cron("0 6 * * 1-5", "Europe/Zurich")`. `options` are other fields of schedules, such as `catch_up="one"`."""
-    return {"cron": expression, "time_zone": time_zone} | options_to_json(options)
+def cron(
+    expression: str, time_zone: str = "UTC", *, args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+) -> dict[str, typing.Any]:
+    """A cron schedule for the `schedule` option: `apus.cron("0 6 * * 1-5", "Europe/Zurich", kwargs={"days": 7})`.
+
+    - `args`, `kwargs`: the arguments that the function is called with.
+    - `name`: the schedule's name in the cluster. By default it is derived from the task type.
+    - `options`: other fields of a schedule, such as `catch_up="one"`.
+    """
+    return {"cron": expression, "time_zone": time_zone} | options_to_json(options) | _schedule_call(args, kwargs, name)
 
 
-def every(interval: Duration, **options: typing.Any) -> dict[str, typing.Any]:
-    """For `schedule`: each so many seconds. `options` are as with `cron`."""
-    return options_to_json({"interval": interval} | options)
+def every(
+    interval: Duration, *, args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+) -> dict[str, typing.Any]:
+    """A schedule that fires every `interval` seconds. The other parameters are those of `cron`."""
+    return options_to_json({"interval": interval} | options) | _schedule_call(args, kwargs, name)
+
+
+def _schedule_call(args: typing.Any, kwargs: typing.Any, name: typing.Any) -> dict[str, typing.Any]:
+    """The arguments are kept as they are: the annotations of the function decide how they are serialized."""
+    if not isinstance(args, (list, tuple, type(None))):
+        raise TypeError(f"the args of a schedule must be a tuple or a list, such as args=({args!r:.80},)")
+    if not isinstance(kwargs, (collections.abc.Mapping, type(None))):
+        raise TypeError(f"the kwargs of a schedule must be a dict, got {kwargs!r:.80}")
+    if not isinstance(name, (str, type(None))):
+        raise TypeError(f"the name of a schedule must be a string, got {name!r:.80}")
+    return {key: value for key, value in (("args", args), ("kwargs", kwargs), ("name", name)) if value is not None}
 
 
 # apus/definition.py
 
 @dataclasses.dataclass(eq=False)
 class Definition:
-    """A function that runs tasks, and what its decorator says of it."""
+    """A task function, with the options of its decorator."""
 
-    #: The type of its tasks.
+    #: The task type.
     name: str
     function: Handler
-    #: It is of the form `@apus.task("name")`, with payload and `Context`. Others have arguments, and the payload is an object of them.
+    #: True for `@apus.task("name")`, where the function gets the raw payload and a `Context`. Otherwise the payload is an object of arguments.
     has_payload: bool = True
-    #: How many tasks it gets at once, as a list; None: one, and no list.
+    #: The maximum number of tasks that the function gets as one list. None if it gets a single task.
     chunk: int | None = None
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict)
     around: Hooks = dataclasses.field(default_factory=Hooks)
     runs: str = "process"
-    schedule: dict[str, typing.Any] | None = None
+    schedule: ScheduleOption | None = None
     within: float = 1
     former: tuple[str, ...] = ()
     final: tuple[type[BaseException], ...] = ()
 
     def __post_init__(self) -> None:
-        call = getattr(self.function, "__call__", None)  # noqa: B004
-        self.is_async = inspect.iscoroutinefunction(self.function) or inspect.iscoroutinefunction(call)
+        self.is_async = is_async_callable(self.function)
 
     def __reduce__(self) -> typing.Any:
-        return operator.attrgetter("definition"), (self.function,)
+        if isinstance(self.function, types.FunctionType):
+            return operator.attrgetter("definition"), (self.function,)
+        # Other callables are pickled by value, or cannot hold the attribute.
+        return _registered_definition, (self.name,)
 
     @property
     def queue(self) -> Queue | None:
-        """With its limits, if the decorator names some."""
+        """The queue, if the decorator gives it with settings."""
         queue = self.options.get("queue")
         return queue if hasattr(queue, "settings") else None
 
+    @property
+    def schedules(self) -> list[dict[str, typing.Any]]:
+        if isinstance(self.schedule, (list, tuple)):
+            return list(self.schedule)
+        return [typing.cast("dict[str, typing.Any]", self.schedule)] if self.schedule else []
+
     @functools.cached_property
     def signature(self) -> inspect.Signature:
-        return inspect.signature(self.function)
+        return task_signature(self.function)
 
     @functools.cached_property
     def hints(self) -> dict[str, typing.Any]:
-        try:
-            return typing.get_type_hints(self.function)
-        except TypeError:
-            # Some things can be called and have no annotations, such as `functools.partial`.
-            return {}
+        return task_type_hints(self.function)
 
     @functools.cached_property
     def parameters(self) -> dict[str, Serializer]:
-        """How its arguments travel."""
-        shapes = SerializerFactory(is_loose=self.has_payload)
-        made: dict[str, Serializer] = {}
+        """The serializer of each parameter."""
+        factory = SerializerFactory(is_raw=self.has_payload)
+        serializers: dict[str, Serializer] = {}
         for name, parameter in self.signature.parameters.items():
-            # After the payload comes the `Context`.
-            place, kind = f"{self.name}({name})", typing.Any if self.has_payload and made else self.hints.get(name, typing.Any)
+            # The parameter after a raw payload is the `Context`.
+            kind = typing.Any if self.has_payload and serializers else self.hints.get(name, typing.Any)
             if parameter.kind is parameter.VAR_POSITIONAL:
                 kind = types.GenericAlias(tuple, (kind, ...))
             elif parameter.kind is parameter.VAR_KEYWORD:
                 kind = types.GenericAlias(dict, (str, kind))
-            made[name] = shapes.of(kind, place)
-        return made
+            serializers[name] = factory.of(kind, f"{self.name}({name})")
+        return serializers
 
     @functools.cached_property
     def required(self) -> list[str]:
-        """Parameters without a default."""
+        """The parameters without a default."""
         return [name for name, parameter in self.signature.parameters.items()
                 if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)]
 
     @functools.cached_property
     def result(self) -> Serializer:
-        """How what it returns travels."""
-        return SerializerFactory().of(typing.Any if self.has_payload else self.hints.get("return", typing.Any), f"the result of {self.name}")
-
-    def check(self) -> None:
-        """Raises `TypeError` for what can never work."""
-        if self.has_payload:
-            return
-        if next(iter(self.signature.parameters), "") in ("self", "cls"):
-            raise TypeError(f"{self.name} is a method, and workers have no object to call it on: decorate a function outside of the class")
-        if inspect.isgeneratorfunction(self.function) or inspect.isasyncgenfunction(self.function):
-            raise TypeError(f"{self.name} has a `yield`, and what it yields cannot travel: return a list")
-        # A type may be defined further below in the module. Then it is looked at when it is needed.
-        with contextlib.suppress(NameError):
-            self.parameters, self.result  # noqa: B018
-            self._check_unique(self.options)
-        if self.schedule and self.required:
-            raise TypeError(f"{self.name}({self.required[0]}): needs a default, since a schedule gives no arguments")
+        """The serializer of the return value."""
+        kind = typing.Any if self.has_payload else self.hints.get("return", typing.Any)
+        return SerializerFactory(is_result=True).of(kind, f"the result of {self.name}")
 
     @functools.cached_property
     def gathering(self) -> str | None:
-        """Its only parameter, if that is a list: there the lists of several submissions can be joined."""
+        """The name of the only parameter, if that is a list. The lists of merged submissions are concatenated into it."""
         name, kind = next(((name, self.hints.get(name, list)) for name in self.signature.parameters), ("", None))
         is_list = (typing.get_origin(kind) or kind) in (list, collections.abc.Sequence)
         return name if is_list and len(self.signature.parameters) == 1 and not self.chunk else None
 
+    # Validation
+
+    def check(self) -> None:
+        """Raises `TypeError` for a function or an option that can never work."""
+        if not all(isinstance(schedule, dict) for schedule in self.schedules):
+            raise TypeError(f"{self.name}: schedule must be apus.cron(...), apus.every(...), or a list of them, got {self.schedule!r:.80}")
+        if not self.has_payload:
+            self._check_function()
+        # An annotation may name a type that is defined further down in the module. Then the first use checks it.
+        with contextlib.suppress(NameError):
+            self.check_annotations()
+
+    def _check_function(self) -> None:
+        function = underlying_function(self.function)
+        if next(iter(self.signature.parameters), "") in ("self", "cls"):
+            raise TypeError(f"{self.name} is a method, and workers have no instance to call it on: decorate a function outside of the class")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"{self.name} has a `yield`, and a generator cannot be serialized: return a list")
+        if caches_coroutines(self.function):
+            raise TypeError(f"{self.name}: lru_cache would cache the coroutine, which can be awaited only once: remove the cache")
+        if self.required and any("args" not in schedule and "kwargs" not in schedule for schedule in self.schedules):
+            name = self.required[0]
+            raise TypeError(f"{self.name}({name}): needs a default, or a value in the schedule: apus.every(60, kwargs={{\"{name}\": ...}})")
+
+    def check_annotations(self) -> None:
+        """The checks that need resolved annotations. Raises `NameError` if one cannot be resolved."""
+        if not self.has_payload:
+            self.parameters, self.result  # noqa: B018
+            self._check_unique(self.options)
+        for schedule in self.schedules:
+            self.schedule_payload(schedule)
+
     def _check_unique(self, options: dict[str, typing.Any]) -> None:
         unique = options.get("unique")
         if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
-            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list in which those of the submissions are joined")
+            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list that receives the items of all submissions")
 
     # Submitting
 
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
-        """Raises `TypeError` if they are not the arguments of the function."""
+        """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
         signature = _PAYLOAD_SIGNATURE if self.has_payload else self.signature
         try:
             bound = signature.bind(*arguments, **named)
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
-        promised = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
-        if promised and (self.has_payload or self.chunk):
-            raise TypeError(f"{self.name}: only a function with arguments takes steps as such. Name them in `after`, and read `results()`")
+        steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
+        if steps and (self.has_payload or self.chunk):
+            raise TypeError(f"{self.name}: only a function with arguments can take a step as one. List the steps in `after`, and read `results()`")
         if self.has_payload:
             bound.apply_defaults()
             values = dict(bound.arguments)
         else:
-            try:
-                values = {name: self.parameters[name].dump(value, f"{self.name}({name})")
-                          for name, value in bound.arguments.items() if name not in promised}
-            except Mismatch as error:
-                raise TypeError(f"{error}") from None
+            values = {name: self._dump_argument(name, value) for name, value in bound.arguments.items() if name not in steps}
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
         if payload is values and "idempotency_key" in options:
-            payload = self._whole(values)
+            payload = self._canonical_payload(values)
         try:
             size = len(to_json(payload))
         except NotJSON as error:
-            places = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
-            raise NotJSON(next(filter(None, places), f"{error}")) from None
+            reasons = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
+            raise NotJSON(next(filter(None, reasons), f"{error}")) from None
         bound.apply_defaults()
-        settled = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
-        if isinstance(unique := settled.get("unique"), dict) and callable(unique.get("key")):
-            settled["unique"] = unique | {"key": _literal_key(unique["key"](*bound.args, **bound.kwargs))}
+        resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
+        if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
+            resolved["unique"] = unique | {"key": _literal_key(unique["key"](*bound.args, **bound.kwargs))}
         elif callable(options.get("unique")):
-            settled["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
-        self._check_unique(settled)
-        return Call(self, payload, options_to_json(settled), size, promised)
+            resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
+        self._check_unique(resolved)
+        return Call(self, payload, options_to_json(resolved), size, steps)
 
-    def _whole(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """The payload of a call with a key: it says all that the key has seen, so calls of one meaning are one request.
+    def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
+        try:
+            return self.parameters[name].dump(value, f"{self.name}({name})")
+        except Mismatch as error:
+            raise TypeError(f"{error}") from None
+        except RecursionError:
+            raise TypeError(f"{self.name}({name}): contains itself, or is nested too deeply: refer to related objects by id") from None
 
-        Defaults stand apart, whether they were named or not. A worker passes over those of parameters that it does not know yet.
+    def _canonical_payload(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
+        """The payload of a call with an idempotency key. It is the same whether a default argument is passed or omitted.
+
+        Defaults go into a separate member, so that a worker can ignore those of parameters that it does not have yet.
         """
         defaults: dict[str, typing.Any] = {}
         for name, parameter in self.signature.parameters.items():
-            # A default that cannot travel stays where it is.
+            # If a default cannot be serialized, the worker uses its own.
             with contextlib.suppress(TypeError):
                 if parameter.default is not parameter.empty:
                     default = self.parameters[name].dump(parameter.default, name)
                     if name not in values or to_json(values[name]) == to_json(default):
                         defaults[name] = default
-        given = {name: value for name, value in values.items() if name not in defaults}
-        return given | {DEFAULTS_MEMBER: defaults} if defaults else given
+        explicit = {name: value for name, value in values.items() if name not in defaults}
+        return explicit | {DEFAULTS_MEMBER: defaults} if defaults else explicit
+
+    def schedule_payload(self, schedule: dict[str, typing.Any]) -> typing.Any:
+        """Raises `TypeError` if the schedule's arguments do not match the function."""
+        if "args" not in schedule and "kwargs" not in schedule:
+            return {}
+        try:
+            return self.call({}, schedule.get("args", ()), schedule.get("kwargs", {})).body["payload"]
+        except TypeError as error:
+            raise TypeError(f"{error} (in the arguments of a schedule)") from None
 
     # Running
 
     def prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter]:
-        """What the function is called with, and what makes JSON of its result."""
+        """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
 
         names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
-            given = [self._back(names[0], payload, "payload"), context][:len(names)] if names else []
-            if given and isinstance(given[0], list):
-                context._known["batch"] = None, list(payload), list(given[0])
-            return given, {}, self._told
+            arguments = [self._load_argument(names[0], payload, "payload"), context][:len(names)] if names else []
+            if arguments and isinstance(arguments[0], list):
+                context._known["batch"] = None, list(payload), list(arguments[0])
+            return arguments, {}, self._write_result
         if isinstance(payload, list) and self.gathering:
-            payload = join_payloads(self.gathering, payload)
-        # A schedule says nothing.
+            payload = join_payloads(self.name, self.gathering, payload)
+        # A schedule that was created through the HTTP API may have no payload.
         payload = {} if payload is None else payload
         if not isinstance(payload, dict):
-            raise permanent_failure(f"{self.name}: must be an object of arguments, got {payload!a:.80}")
+            # A list may be submissions that were merged for another version of the function.
+            failure = incompatible_payload if isinstance(payload, list) else permanent_failure
+            raise failure(f"{self.name}: the payload must be an object of arguments, got {payload!a:.80}")
         if RESULTS_MEMBER in payload:
             payload = fill_in_results(payload, context)
-        defaults = payload.get(DEFAULTS_MEMBER)
-        if isinstance(defaults, dict):
-            payload = {name: value for name, value in (defaults | payload).items()
-                       if name in names or name not in defaults and name != DEFAULTS_MEMBER}
-        if unknown := sorted(set(payload) - set(names)):
-            raise permanent_failure(f"{self.name}() has no parameter {unknown[0]!r}")
-        if missing := [name for name in self.required if name not in payload]:
-            raise permanent_failure(f"{self.name}({missing[0]}) is missing")
-        values = {name: self._back(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
+        payload = payload_arguments(self.name, payload, names, self.required)
+        values = {name: self._load_argument(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
         if self.gathering in values and isinstance(values[self.gathering], list):
             context._known["batch"] = self.gathering, list(payload[self.gathering]), list(values[self.gathering])
         bound = inspect.BoundArguments(self.signature, values)
-        return bound.args, bound.kwargs, self._told
+        return bound.args, bound.kwargs, self._write_result
 
-    def _back(self, name: str, value: typing.Any, place: str) -> typing.Any:
+    def _load_argument(self, name: str, data: typing.Any, path: str) -> typing.Any:
         try:
-            return self.parameters[name].load(value, place)
+            return self.parameters[name].load(data, path)
         except Mismatch as error:
-            raise permanent_failure(error) from None
+            raise incompatible_payload(error) from None
 
-    def _told(self, result: typing.Any) -> typing.Any:
+    def _write_result(self, result: typing.Any) -> typing.Any:
+        # A stray return value of a function that is annotated `-> None` is no reason to fail work that has succeeded.
+        if self.result.forms == {"null"}:
+            return None
         try:
-            # What a function returns that is to return nothing is no reason to do its work again.
-            return None if self.result.forms == {"null"} else current_codec().write(self.name, self.result.dump(result, "result"), "result")
+            return current_codec().write(self.name, self.result.dump(result, "result"), "result")
         except Mismatch as error:
             raise permanent_failure(error, "invalid_result") from None
         except NotJSON as error:
@@ -2110,30 +2767,52 @@ ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
 _PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
 
 
+def _registered_definition(task_type: str) -> Definition:
+
+    return default_registry.definitions[task_type]
+
+
+def payload_arguments(task_type: str, payload: dict[str, typing.Any], names: list[str], required: list[str]) -> dict[str, typing.Any]:
+    """The JSON of each argument, including the defaults that the submitter has recorded."""
+    defaults = payload.get(DEFAULTS_MEMBER)
+    if isinstance(defaults, dict):
+        payload = {name: value for name, value in (defaults | payload).items() if name in names or name in payload and name != DEFAULTS_MEMBER}
+    if unknown := sorted(set(payload) - set(names)):
+        raise incompatible_payload(f"{task_type}() has no parameter {unknown[0]!r}")
+    if missing := [name for name in required if name not in payload]:
+        raise incompatible_payload(f"{task_type}({missing[0]}) is missing")
+    return payload
+
+
 def permanent_failure(reason: object, type: str = "invalid_payload") -> Failure:
     return Failure(current_codec().redact(reason), type=type, retryable=False)
 
 
+def incompatible_payload(reason: object) -> Failure:
+    """A payload that this version of the function cannot read. It is retried: during a deploy or a rollback, another worker can."""
+    return Failure(current_codec().redact(reason), type="invalid_payload")
+
+
 class Placeholder:
-    """Stands for a value that a step of a workflow gets when it runs."""
+    """Stands for a value that a workflow step receives when it runs."""
 
     @staticmethod
     def stands_for(argument: typing.Any) -> bool:
         return isinstance(argument, Placeholder) or (
-            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(each, Placeholder) for each in argument))
+            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument))
 
 
 @dataclasses.dataclass(frozen=True)
 class Call(typing.Generic[R]):
-    """A call that is still to be submitted. Two are equal if function and arguments are."""
+    """A call that has not been submitted yet. Calls with the same function and arguments are equal."""
 
     definition: Definition
     payload: typing.Any
-    #: As `POST /api/tasks` takes them.
+    #: Fields of `POST /api/tasks`.
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
-    #: Of the payload, in bytes.
+    #: The payload's size in bytes.
     size: int = dataclasses.field(default=0, compare=False, repr=False)
-    #: Arguments that are steps of a workflow, or lists of them.
+    #: The arguments that are workflow steps, or lists of steps.
     promised: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
 
     def __repr__(self) -> str:
@@ -2147,213 +2826,424 @@ class Call(typing.Generic[R]):
 
 
 def _literal_key(key: typing.Any) -> typing.Any:
-    """A computed unique key is data: its braces are escaped, so that a node does not read it as a template."""
+    """Escapes the braces in a computed unique key, so that nodes do not expand it as a template."""
     return key.replace("%", "%25").replace("{", "%7B") if isinstance(key, str) and "{{" in key else key
+
+
+# apus/drivers.py
+
+_SUPPORTED_OBJECTS = "a session or connection of SQLAlchemy, or a connection or cursor of psycopg, psycopg2, asyncpg, sqlite3, aiosqlite or Django"
+_SUPPORTED_VENDORS = ("postgresql", "sqlite")
+#: The vendor and the parameter placeholder of each driver, by module. `{}` stands for the position of the parameter.
+_DRIVERS = {
+    **dict.fromkeys(("psycopg", "psycopg2", "psycopg2cffi", "pg8000"), ("postgresql", "%s")),
+    **dict.fromkeys(("asyncpg", "sqlalchemy.dialects.postgresql.asyncpg"), ("postgresql", "${}")),
+    **dict.fromkeys(("sqlite3", "aiosqlite", "pysqlite3", "sqlcipher3"), ("sqlite", "?")),
+    # Django takes `%s` on every database, and its connection knows the vendor.
+    **dict.fromkeys(("django.db.backends.utils", "django.db.backends.base", "django.utils.connection"), ("django", "%s")),
+    **dict.fromkeys(("MySQLdb", "pymysql", "mysql", "mariadb", "aiomysql", "asyncmy"), ("MySQL", "")),
+    **dict.fromkeys(("oracledb", "cx_Oracle"), ("Oracle", "")),
+    "pymssql": ("SQL Server", ""), "pyodbc": ("ODBC", ""), "duckdb": ("DuckDB", ""), "_duckdb": ("DuckDB", ""),
+}
+_SQLALCHEMY_CLASSES = {"Session", "scoped_session", "Connection", "AsyncSession", "async_scoped_session", "AsyncConnection"}
+#: How many layers of wrappers are searched for the driver's object.
+_MAX_WRAPPER_DEPTH = 3
+
+
+class DriverAdapter:
+    """A connection or cursor of a driver or of Django, possibly inside a wrapper. Statements go through the wrapper."""
+
+    def __init__(self, source: typing.Any) -> None:
+        self.source = source
+        if not callable(getattr(source, "execute", None)) and not callable(getattr(source, "cursor", None)):
+            raise _unsupported(source)
+        self._inner, self._module = _find_driver(source)
+        # An unknown object has to be a DB-API cursor, so that `verify_insert` can tell whether it wrote the row.
+        if not self._module and not hasattr(source, "rowcount"):
+            raise _unsupported(source)
+        self.vendor, self.placeholder = _DRIVERS.get(self._module, ("postgresql", "%s"))
+        if self.vendor == "django":
+            self._inner = getattr(self._inner, "db", self._inner)
+            self.vendor = self._inner.vendor
+        elif self._module == "psycopg" and any(cls.__name__.endswith("RawCursor") for cls in self._inner.__class__.__mro__):
+            self.placeholder = "${}"
+
+    @property
+    def driver_connection(self) -> typing.Any:
+        # A pg8000 cursor issues a warning when its `connection` is read.
+        return getattr(self._inner, "_c" if self._module == "pg8000" else "connection", self._inner)
+
+    def execute(self, sql: str, parameters: tuple[typing.Any, ...] = ()) -> typing.Any:
+        """Returns an awaitable if the driver is async."""
+        # Without parameters, drivers leave a `%` in the statement alone.
+        arguments = parameters if self._module == "asyncpg" or not parameters else (parameters,)
+        if hasattr(self.source, "execute"):
+            return self.source.execute(sql, *arguments)
+        with contextlib.closing(self.source.cursor()) as cursor:
+            if not hasattr(cursor, "execute"):
+                raise _unsupported(self.source)
+            return cursor.execute(sql, *arguments)
+
+    def verify_insert(self) -> None:
+        """Known drivers raise if an insert fails. An unknown cursor might ignore it."""
+        if not self._module and self.source.rowcount != 1:
+            raise TypeError(f"{qualified_type_name(self.source)} did not report an inserted row: pass {_SUPPORTED_OBJECTS}")
+
+
+class SQLAlchemyAdapter:
+    """A session or connection of SQLAlchemy. Statements go through SQLAlchemy, so that it begins the transaction and later commits it."""
+
+    placeholder = ":p{}"
+
+    def __init__(self, source: typing.Any) -> None:
+        self._sqlalchemy = importlib.import_module("sqlalchemy")
+        # Calling a scoped session returns the session of the current scope.
+        self.source = source() if hasattr(source, "session_factory") else source
+        self.driver_connection: typing.Any = None
+        # A session that routes between a primary and replicas has to see that this is a write.
+        self._clause = self._sqlalchemy.table("apus_outbox").insert()
+        try:
+            bind = self.source.get_bind(clause=self._clause) if hasattr(self.source, "get_bind") else self.source
+        except self._sqlalchemy.exc.UnboundExecutionError:
+            raise TypeError(f"this {qualified_type_name(source)} has no default bind: pass the connection to the database that has "
+                            'the outbox, such as session.connection(bind_arguments={"mapper": Order})') from None
+        self.vendor: str = bind.dialect.name
+
+    def execute(self, sql: str, parameters: tuple[typing.Any, ...] = ()) -> typing.Any:
+        """Returns an awaitable if the session or connection is async."""
+        if hasattr(self.source, "run_sync"):
+            return self.source.run_sync(self._execute, sql, parameters)
+        return self._execute(self.source, sql, parameters)
+
+    def _execute(self, source: typing.Any, sql: str, parameters: tuple[typing.Any, ...]) -> None:
+        # Unlike `Session.execute`, this does not flush objects that the application is still filling in.
+        connection = source.connection(bind_arguments={"clause": self._clause}) if hasattr(source, "get_bind") else source
+        self.driver_connection = connection.connection.driver_connection
+        connection.execute(self._sqlalchemy.text(sql), {f"p{position}": value for position, value in enumerate(parameters, 1)})
+
+    def verify_insert(self) -> None:
+        """SQLAlchemy raises if an insert fails."""
+
+
+DatabaseAdapter = DriverAdapter | SQLAlchemyAdapter
+
+
+def adapt_database(source: typing.Any) -> DatabaseAdapter:
+    """Raises `TypeError` unless `source` can write to the outbox in the caller's transaction."""
+    classes = {(cls.__module__.partition(".")[0], cls.__name__) for cls in source.__class__.__mro__}
+    for package, name in classes:
+        # Some of these have an `execute`, which would commit on a connection of its own.
+        if package.startswith(("sqlalchemy", "asyncpg", "psycopg", "aiopg")) and name.endswith(("Engine", "Pool", "sessionmaker")):
+            raise TypeError(f"{qualified_type_name(source)} has no transaction: open a session or connection from it, and pass that")
+    is_sqlalchemy = any(("sqlalchemy", name) in classes for name in _SQLALCHEMY_CLASSES)
+    adapter = SQLAlchemyAdapter(source) if is_sqlalchemy else DriverAdapter(source)
+    if adapter.vendor not in _SUPPORTED_VENDORS:
+        raise TypeError(f"the outbox needs PostgreSQL or SQLite, but this {qualified_type_name(source)} uses {adapter.vendor}: "
+                        "call submit() after the commit instead")
+    return adapter
+
+
+def has_autocommitted(connection: typing.Any) -> bool:
+    """Whether a driver's connection that has just run an insert is outside a transaction."""
+    if hasattr(connection, "in_transaction"):  # sqlite3, aiosqlite
+        return connection.in_transaction is False
+    if hasattr(connection, "is_in_transaction"):  # asyncpg
+        return not connection.is_in_transaction()
+    if hasattr(getattr(connection, "info", None), "transaction_status"):  # psycopg, psycopg2
+        return bool(connection.info.transaction_status == 0)
+    return getattr(connection, "autocommit", False) is True
+
+
+def qualified_type_name(value: typing.Any) -> str:
+    """Errors name the type, because the `repr` of a connection or a URL can contain a password."""
+    return f"{value.__class__.__module__}.{value.__class__.__qualname__}".removeprefix("builtins.")
+
+
+def _unsupported(source: typing.Any) -> TypeError:
+    return TypeError(f"the outbox does not support {qualified_type_name(source)}: as the first argument, pass {_SUPPORTED_OBJECTS}")
+
+
+def _find_driver(source: typing.Any) -> tuple[typing.Any, str]:
+    """Returns the outermost object of a known driver in `source`, and its key in `_DRIVERS`. The key is empty if there is none."""
+    layer = [source]
+    for _ in range(_MAX_WRAPPER_DEPTH + 1):
+        for candidate in layer:
+            # Proxies, such as those of OpenTelemetry, forward `__class__`, which `type()` would bypass.
+            for cls in candidate.__class__.__mro__:
+                modules = [module for module in _DRIVERS if f"{cls.__module__}.".startswith(f"{module}.")]
+                # Only connections and cursors count, not a driver's pools or settings.
+                if modules and (hasattr(candidate, "cursor") or hasattr(candidate, "rowcount")):
+                    return candidate, max(modules, key=len)
+        layer = [inner for wrapper in layer for inner in _wrapped_objects(wrapper)]
+    return source, ""
+
+
+def _wrapped_objects(wrapper: typing.Any) -> collections.abc.Iterator[typing.Any]:
+    """Yields the objects to which a wrapper might delegate."""
+    # Reading only stored attributes avoids running the wrapper's properties and `__getattr__`.
+    slots = [name for cls in type(wrapper).__mro__ for name in vars(cls).get("__slots__", ())]
+    for name in ("__dict__", "__self__", *slots):
+        with contextlib.suppress(AttributeError):
+            value = object.__getattribute__(wrapper, name)
+            yield from list(value.values()) if name == "__dict__" else [value]
 
 
 # apus/outbox.py
 
-#: What a node takes.
+#: The limits that nodes enforce.
 MAX_PAYLOAD_BYTES = 1 << 20
-_METADATA_ENTRIES = 16
-#: A relay that stands still for so long loses its turn. One request takes far less.
-_TURN_SECONDS = 60
+_MAX_METADATA_ENTRIES = 16
+#: PostgreSQL disconnects a relay that holds the lock and is idle for this long. A request to a node takes far less.
+_LOCK_IDLE_SECONDS = 60
 
 
 @dataclasses.dataclass(frozen=True)
 class _Dialect:
-    """What differs between databases."""
+    """The SQL fragments that differ between databases."""
 
-    mark: str
-    id: str
-    key: str
-    moment: str
+    id_column: str
+    random_key: str
+    timestamp_type: str
     now: str
-    #: Its parameter is a number of seconds.
-    later: str
-    size: str
+    #: `{}` is the placeholder for a number of seconds.
+    now_plus_seconds: str
+    task_size: str
 
 
 _POSTGRESQL = _Dialect(
-    mark="%s", id="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", key="gen_random_uuid()::text", moment="TIMESTAMPTZ",
-    now="statement_timestamp()", later="statement_timestamp() + %s * interval '1 second'", size="octet_length(task)")
-# Without AUTOINCREMENT an id is used again, and a slow relay would delete a row that it has not sent.
+    id_column="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", random_key="gen_random_uuid()::text", timestamp_type="TIMESTAMPTZ",
+    now="statement_timestamp()", now_plus_seconds="statement_timestamp() + {} * interval '1 second'", task_size="octet_length(task)")
+# Without AUTOINCREMENT, SQLite reuses ids, and a slow relay could delete a row that it has not sent.
 _SQLITE = _Dialect(
-    mark="?", id="INTEGER PRIMARY KEY AUTOINCREMENT", key="lower(hex(randomblob(16)))", moment="TEXT",
-    now="strftime('%Y-%m-%d %H:%M:%f', 'now')", later="strftime('%Y-%m-%d %H:%M:%f', 'now', ? || ' seconds')", size="length(task)")
+    id_column="INTEGER PRIMARY KEY AUTOINCREMENT", random_key="lower(hex(randomblob(16)))", timestamp_type="TEXT",
+    now="strftime('%Y-%m-%d %H:%M:%f', 'now')", now_plus_seconds="strftime('%Y-%m-%d %H:%M:%f', 'now', {} || ' seconds')", task_size="length(task)")
+_DIALECTS = {"postgresql": _POSTGRESQL, "sqlite": _SQLITE}
 
 
-def _dialect(cursor: typing.Any) -> _Dialect:
-    """By the driver. Cursors of Django are none of sqlite3, and take `%s` for each database."""
-    if not hasattr(cursor, "execute"):
-        raise TypeError(f"the outbox takes a cursor of psycopg, psycopg2, sqlite3 or Django as the first argument, got {cursor!r:.80}")
-    return _SQLITE if any(kind.__module__ == "sqlite3" for kind in cursor.__class__.__mro__) else _POSTGRESQL
-
-
-def _execute(cursor: typing.Any, *statement: typing.Any) -> None:
-    done = cursor.execute(*statement)
-    if inspect.iscoroutine(done):
-        # Nobody would wait for it, and the transaction would commit without its task.
-        done.close()
-        raise TypeError("this cursor is async: use `await FUNCTION.asubmit_in(...)`, or `submit_in` of apus.AsyncClient")
+# The application's side
 
 
 def create_outbox(cursor: typing.Any) -> None:
-    """Makes the table, unless it is there. The caller commits."""
-    sql = _SQLITE if getattr(getattr(cursor, "db", None), "vendor", "") == "sqlite" else _dialect(cursor)
-    _execute(cursor, f"""
-        CREATE TABLE IF NOT EXISTS apus_outbox (
-            id {sql.id},
-            key TEXT NOT NULL DEFAULT ({sql.key}),
-            ordering_key TEXT,
-            task TEXT NOT NULL,
-            created_at {sql.moment} NOT NULL DEFAULT ({sql.now}),
-            tries INTEGER NOT NULL DEFAULT 0,
-            rests_until {sql.moment},
-            is_refused BOOLEAN NOT NULL DEFAULT FALSE,
-            problem TEXT)""")
-    _execute(cursor, "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL")
+    """Creates the table `apus_outbox` if it does not exist. Takes the same objects as `submit_in`. The caller commits."""
+    database = adapt_database(cursor)
+    for statement in _schema_statements(database):
+        _require_sync(database.execute(statement), cursor, "`await apus.acreate_outbox(...)`")
 
 
-# In the transaction of the user
+async def acreate_outbox(cursor: typing.Any) -> None:
+    """The async form of `create_outbox`."""
+    database = adapt_database(cursor)
+    for statement in _schema_statements(database):
+        if inspect.isawaitable(result := database.execute(statement)):
+            await result
 
 
 def insert_task(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
-    """Writes a row, and returns the idempotency key of its task."""
-    key, statement = _insertion(cursor, body)
-    _execute(cursor, *statement)
+    """Writes a task to the outbox in the transaction of a session, connection or cursor. Returns the task's idempotency key."""
+    database = adapt_database(cursor)
+    key, values = _row_values(body)
+    result = database.execute(_insert_statement(database), values)
+    _require_sync(result, cursor, "`await FUNCTION.asubmit_in(...)`, or `submit_in` of apus.AsyncClient")
+    _check_insert(database)
     return key
 
 
 async def insert_task_async(cursor: typing.Any, body: dict[str, typing.Any]) -> str:
-    key, statement = _insertion(cursor, body)
-    done = cursor.execute(*statement)
-    if inspect.isawaitable(done):
-        await done
+    database = adapt_database(cursor)
+    key, values = _row_values(body)
+    if inspect.isawaitable(result := database.execute(_insert_statement(database), values)):
+        await result
+    _check_insert(database)
     return key
 
 
-def _insertion(cursor: typing.Any, body: dict[str, typing.Any]) -> tuple[str, tuple[str, tuple[str | None, ...]]]:
-    """What can be refused without a node is refused here, while the transaction can still be rolled back."""
-    mark = _dialect(cursor).mark
+def _schema_statements(database: DatabaseAdapter) -> list[str]:
+    sql = _DIALECTS[database.vendor]
+    return [f"""
+        CREATE TABLE IF NOT EXISTS apus_outbox (
+            id {sql.id_column},
+            key TEXT NOT NULL DEFAULT ({sql.random_key}),
+            ordering_key TEXT,
+            task TEXT NOT NULL,
+            created_at {sql.timestamp_type} NOT NULL DEFAULT ({sql.now}),
+            tries INTEGER NOT NULL DEFAULT 0,
+            rests_until {sql.timestamp_type},
+            is_refused BOOLEAN NOT NULL DEFAULT FALSE,
+            problem TEXT)""", "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL"]
+
+
+def _insert_statement(database: DatabaseAdapter) -> str:
+    return f"INSERT INTO apus_outbox (key, ordering_key, task) VALUES ({', '.join(map(database.placeholder.format, (1, 2, 3)))})"
+
+
+def _row_values(body: dict[str, typing.Any]) -> tuple[str, tuple[str | None, ...]]:
+    """Returns the idempotency key and the column values. Validates what it can without a node, while the caller can still roll back."""
     body = current_codec().write_tasks(body)
     if (size := len(to_json(body["payload"], "payload"))) > MAX_PAYLOAD_BYTES:
-        raise Refused(413, {"status": 413, "detail": f"a payload may have {MAX_PAYLOAD_BYTES} bytes as JSON, this one has {size}"})
+        raise Refused(413, {"status": 413, "detail": f"the payload is {size} bytes as JSON, and the limit is {MAX_PAYLOAD_BYTES}"})
     for name in ("task_type", "ordering_key", "idempotency_key"):
         if not isinstance(body.get(name), (str, type(None))):
-            raise TypeError(f"{name} must be a text, got {body[name]!r:.80}")
+            raise TypeError(f"{name} must be a string, got {body[name]!r:.80}")
     body = {name: value for name, value in body.items() if value is not None or name not in ("idempotency_key", "ordering_key")}
     with submission_headers([body["task_type"]], are_declared=False) as headers:
         metadata = body.get("metadata") or {}
-        # Under a key of the user, the trace would make each repeat another request.
-        if "traceparent" in headers and "idempotency_key" not in body and len(metadata) < _METADATA_ENTRIES:
+        # With the caller's own idempotency key, a trace id would make a repeated submission conflict with the first one.
+        if "traceparent" in headers and "idempotency_key" not in body and len(metadata) < _MAX_METADATA_ENTRIES:
             body["metadata"] = {"traceparent": headers["traceparent"]} | metadata
     key, ordering_key = f"{uuid.uuid4()}", body.pop("ordering_key", None)
-    statement = f"INSERT INTO apus_outbox (key, ordering_key, task) VALUES ({mark}, {mark}, {mark})"
-    return body.get("idempotency_key", key), (statement, (key, ordering_key, to_json(body).decode()))
+    return body.get("idempotency_key", key), (key, ordering_key, to_json(body).decode())
 
 
-# In a relay
+def _require_sync(result: typing.Any, source: typing.Any, alternative: str) -> None:
+    """A statement that is never awaited never runs, and the transaction would commit without it."""
+    if inspect.isawaitable(result):
+        # Avoids a second, misleading "never awaited" warning.
+        if discard := getattr(result, "close", None) or getattr(result, "cancel", None):
+            discard()
+        raise TypeError(f"{qualified_type_name(source)} is async: use {alternative}")
+
+
+def _check_insert(database: DatabaseAdapter) -> None:
+    database.verify_insert()
+    if has_autocommitted(database.driver_connection):
+        # The stack level points at the caller of `submit_in`.
+        warnings.warn("submit_in was called in autocommit mode outside a transaction, so the task is already committed and a rollback "
+                      "will not undo it: begin a transaction first", RuntimeWarning, stacklevel=4)
+
+
+# The relay's side
 
 
 class Row(typing.NamedTuple):
     id: int
     key: str
     ordering_key: str | None
-    task: str
+    task: str | bytes
     tries: int
 
 
-class Setback(typing.NamedTuple):
-    """Why a row stays."""
+class RowFailure(typing.NamedTuple):
+    """Why a row's task was not accepted."""
 
     problem: str
-    #: In seconds; None: it is refused.
-    rest: float | None
+    #: Seconds until the row is sent again, or None if it is rejected.
+    retry_delay: float | None
 
 
 class Table:
-    """The table, over a connection that is used for nothing else.
+    """The relay's queries, on a dedicated connection. `guard` returns a context manager that wraps each use of the database.
 
-    Relays of PostgreSQL take turns, by a lock that ends with its transaction. That only saves work: relays that send the same rows make
-    the same tasks in the same order. So SQLite needs no such lock, and its writers never wait for a node.
+    On PostgreSQL, a transaction-level advisory lock lets one relay work at a time. The lock only avoids duplicate work: relays that
+    send the same rows create the same tasks in the same order. SQLite therefore needs no lock, and its writers never wait for a node.
     """
 
-    def __init__(self, connection: typing.Any) -> None:
+    def __init__(
+        self, connection: typing.Any, guard: collections.abc.Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+    ) -> None:
         self.connection = connection
         self.cursor = connection.cursor()
-        self.sql = _dialect(self.cursor)
+        database = adapt_database(self.cursor)
+        self.sql = _DIALECTS[database.vendor]
+        self._placeholder = database.placeholder
+        self._guard = guard
+        self._task_column = "task"
         if self.sql is _SQLITE:
             connection.isolation_level = "IMMEDIATE"
         else:
-            # What the function that connects has set is to last.
-            connection.commit()
-            connection.autocommit = False
+            with guard():
+                self._configure_postgresql(database.driver_connection)
 
-    def _request(self, *statement: typing.Any) -> list[tuple[typing.Any, ...]]:
+    def _configure_postgresql(self, driver_connection: typing.Any) -> None:
+        # Keeps the session settings that a custom connect function has made.
+        self.connection.commit()
+        self.connection.autocommit = False
+        if hasattr(driver_connection, "prepare_threshold"):
+            # Behind PgBouncer in transaction mode, the next transaction may run in a session without the prepared statements.
+            driver_connection.prepare_threshold = None
+        # In a SQL_ASCII database, drivers would otherwise return bytes or fail on text that is not ASCII.
+        if hasattr(driver_connection, "set_client_encoding"):
+            driver_connection.set_client_encoding("UTF8")
+        else:
+            self.cursor.execute("SET client_encoding TO 'UTF8'")
+        if self._query("SHOW server_encoding") == [("SQL_ASCII",)]:
+            # Such a database stores any bytes. Read as text, one task that is not UTF-8 would fail the query for all rows.
+            self._task_column = "convert_to(task, 'SQL_ASCII')"
+        self.connection.commit()
+
+    def _query(self, *statement: typing.Any) -> list[tuple[typing.Any, ...]]:
         self.cursor.execute(*statement)
-        return [tuple(row.values() if isinstance(row, dict) else row) for row in self.cursor.fetchall()]
+        rows = (row.values() if isinstance(row, dict) else row for row in self.cursor.fetchall())
+        return [tuple(bytes(value) if isinstance(value, memoryview) else value for value in row) for row in rows]
 
     def take(self, count: int, size: int, but: collections.abc.Collection[str]) -> list[Row] | None:
-        """Begins a turn, which `settle` ends. Returns the oldest rows that are ready; None: it is another relay's turn.
+        """Begins a transaction, which `settle` ends. Returns the oldest ready rows, or None if another relay holds the lock.
 
-        `size`: in bytes; the row that goes beyond it is the last. `but`: ordering keys that are left out.
+        Returns at most `count` rows, and stops after the row that reaches `size` bytes. Skips the ordering keys in `but`.
         """
         sql = self.sql
-        if sql is _POSTGRESQL:
-            # So the rows are read as of after the lock, and no serializable transaction of the user fails by a relay.
-            self.cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
-            ((is_ours, _),) = self._request(
-                "SELECT pg_try_advisory_xact_lock(x'61707573'::int, 'apus_outbox'::regclass::oid::int), "
-                f"set_config('idle_in_transaction_session_timeout', '{_TURN_SECONDS}s', true)")
-            if not is_ours:
+        skip = f"AND ordering_key NOT IN ({', '.join([self._placeholder] * len(but))})" if but else ""
+        with self._guard():
+            if sql is _POSTGRESQL and not self._try_lock():
                 return None
-        others = f"AND ordering_key NOT IN ({', '.join([sql.mark] * len(but))})" if but else ""
-        # Always from the first row on: a transaction may commit long after those with greater ids.
-        return [Row(*row) for row in self._request(f"""
-            SELECT id, key, ordering_key, task, tries FROM (
-                SELECT *, sum(size) OVER (ORDER BY id) - size AS size_before FROM (
-                    SELECT id, key, ordering_key, task, tries, {sql.size} AS size FROM apus_outbox
-                    WHERE NOT is_refused AND (rests_until IS NULL OR rests_until <= {sql.now}) AND (ordering_key IS NULL OR ordering_key NOT IN (
-                        SELECT ordering_key FROM apus_outbox WHERE rests_until > {sql.now} AND ordering_key IS NOT NULL) {others})
-                    ORDER BY id LIMIT {count}) AS oldest) AS summed
-            WHERE size_before < {size} ORDER BY id""", tuple(but))]
+            # Always scans from the first row, because a transaction may commit long after others with higher ids.
+            return [Row(*row) for row in self._query(f"""
+                SELECT id, key, ordering_key, {self._task_column} AS task, tries FROM (
+                    SELECT *, sum(size) OVER (ORDER BY id) - size AS size_before FROM (
+                        SELECT id, key, ordering_key, task, tries, {sql.task_size} AS size FROM apus_outbox
+                        WHERE NOT is_refused AND (rests_until IS NULL OR rests_until <= {sql.now}) AND (ordering_key IS NULL OR ordering_key NOT IN (
+                            SELECT ordering_key FROM apus_outbox WHERE rests_until > {sql.now} AND ordering_key IS NOT NULL) {skip})
+                        ORDER BY id LIMIT {count}) AS oldest) AS summed
+                WHERE size_before < {size} ORDER BY id""", tuple(but))]
 
-    def settle(self, ends: dict[int, Setback | None]) -> None:
-        """Ends a turn. `ends`: by the ids of rows; None: its task is accepted."""
-        mark = self.sql.mark
-        if accepted := [f"{id:d}" for id, end in ends.items() if not end]:
-            self.cursor.execute(f"DELETE FROM apus_outbox WHERE id IN ({', '.join(accepted)})")
-        change = f"UPDATE apus_outbox SET tries = tries + 1, problem = {mark}, {{}} WHERE id = {mark}"
-        if refused := [(end.problem, id) for id, end in ends.items() if end and end.rest is None]:
-            self.cursor.executemany(change.format("is_refused = TRUE, rests_until = NULL"), refused)
-        if resting := [(end.problem, end.rest, id) for id, end in ends.items() if end and end.rest is not None]:
-            self.cursor.executemany(change.format(f"rests_until = {self.sql.later}"), resting)
-        self.connection.commit()
+    def _try_lock(self) -> bool:
+        # Rows are then read from a snapshot taken after the lock, and the relay cannot make an application's serializable transaction fail.
+        self.cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        ((is_locked, _),) = self._query(
+            "SELECT pg_try_advisory_xact_lock(x'61707573'::int, 'apus_outbox'::regclass::oid::int), "
+            f"set_config('idle_in_transaction_session_timeout', '{_LOCK_IDLE_SECONDS}s', true)")
+        return bool(is_locked)
+
+    def settle(self, outcomes: dict[int, RowFailure | None]) -> None:
+        """Records the outcome for each row id, where None means accepted, and commits."""
+        placeholder = self._placeholder
+        update = f"UPDATE apus_outbox SET tries = tries + 1, problem = {placeholder}, {{}} WHERE id = {placeholder}"
+        failures = [(id, failure) for id, failure in outcomes.items() if failure]
+        with self._guard():
+            if accepted := [f"{id:d}" for id, failure in outcomes.items() if not failure]:
+                self.cursor.execute(f"DELETE FROM apus_outbox WHERE id IN ({', '.join(accepted)})")
+            if rejected := [(failure.problem, id) for id, failure in failures if failure.retry_delay is None]:
+                self.cursor.executemany(update.format("is_refused = TRUE, rests_until = NULL"), rejected)
+            if delayed := [(failure.problem, failure.retry_delay, id) for id, failure in failures if failure.retry_delay is not None]:
+                self.cursor.executemany(update.format(f"rests_until = {self.sql.now_plus_seconds.format(placeholder)}"), delayed)
+            self.connection.commit()
 
     def count(self) -> tuple[int, int]:
-        """Rows that wait, and rows that are refused."""
-        ((rows, refused),) = self._request("SELECT count(*) AS every, count(CASE WHEN is_refused THEN 1 END) AS refused FROM apus_outbox")
-        self.connection.commit()
-        return rows - refused, refused
+        """Returns the numbers of pending and of rejected rows."""
+        with self._guard():
+            ((total, rejected),) = self._query("SELECT count(*) AS total, count(CASE WHEN is_refused THEN 1 END) AS rejected FROM apus_outbox")
+            self.connection.commit()
+        return total - rejected, rejected
 
     def retry(self) -> int:
-        """Makes all rows ready, and returns how many were not."""
-        self.cursor.execute("UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL")
-        count: int = self.cursor.rowcount
-        self.connection.commit()
+        """Requeues the rows that are rejected or backing off, and returns their number."""
+        with self._guard():
+            self.cursor.execute(
+                "UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL")
+            count: int = self.cursor.rowcount
+            self.connection.commit()
         return count
 
     def create(self) -> None:
-        if self.sql is _POSTGRESQL:
-            # Relays that begin together would both find no table.
-            self.cursor.execute("SELECT pg_advisory_xact_lock(x'61707573'::int, 0)")
-            # Even an index that is there would wait for all open transactions of the user, and hold up later ones.
-            if self._request("SELECT to_regclass('apus_outbox') IS NOT NULL") == [(True,)]:
-                self.connection.commit()
-                return
-        create_outbox(self.cursor)
-        self.connection.commit()
+        with self._guard():
+            exists = False
+            if self.sql is _POSTGRESQL:
+                # Relays that start together would otherwise both try to create the table.
+                self.cursor.execute("SELECT pg_advisory_xact_lock(x'61707573'::int, 0)")
+                # Even for an existing index, CREATE INDEX waits for the application's open transactions and blocks new ones.
+                exists = self._query("SELECT to_regclass('apus_outbox') IS NOT NULL") == [(True,)]
+            if not exists:
+                create_outbox(self.cursor)
+            self.connection.commit()
 
 
 # apus/tasks.py
@@ -2637,22 +3527,22 @@ class Operations:
 # apus/chunks.py
 
 class ChunkDefinition(Definition):
-    """A function that gets a list of payloads, and returns a list of as many results. An exception in it is how one of the tasks has failed."""
+    """A function that takes a list of payloads and returns one result for each. An exception in that list fails the corresponding task."""
 
     @functools.cached_property
     def parameters(self) -> dict[str, Serializer]:
-        """How an element of its list travels."""
+        """The serializer of one element of the list parameter."""
         names = list(self.signature.parameters)
         if len(names) != 1:
             raise TypeError(f"{self.name}: a function that gets a chunk of tasks has one parameter, which is a list")
-        place = f"{self.name}({names[0]})"
-        return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), place), place)}
+        path = f"{self.name}({names[0]})"
+        return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), path), path)}
 
     @functools.cached_property
     def result(self) -> Serializer:
-        """How an element of what it returns travels."""
-        place, kind = f"the result of {self.name}", self.hints.get("return", typing.Any)
-        return SerializerFactory().of(kind if kind is type(None) else _element_type(kind, place), place)
+        """The serializer of one element of the returned list."""
+        path, kind = f"the result of {self.name}", self.hints.get("return", typing.Any)
+        return SerializerFactory(is_result=True).of(kind if kind is type(None) else _element_type(kind, path), path)
 
     def check(self) -> None:
         if not 1 <= (self.chunk or 0) <= 1000:
@@ -2664,51 +3554,48 @@ class ChunkDefinition(Definition):
     ]:
         (name,) = self.parameters
         rows: list[typing.Any] = []
-        results: list[typing.Any] = []
+        errors: list[Failure | None] = []
         for payload in payloads:
             try:
-                rows.append(self._back(name, current_codec().decoded(payload, "payload"), f"{self.name}({name})"))
-                results.append(None)
+                rows.append(self._load_argument(name, current_codec().decoded(payload, "payload"), f"{self.name}({name})"))
+                errors.append(None)
             except Failure as error:
-                results.append(error)
+                errors.append(error)
         if not rows:
-            # One failure ends them all. None is to fail for good that another worker can decode.
-            raise max(results, key=operator.attrgetter("retryable"))
+            # The function is not called, so all tasks report the first error, and are retried.
+            raise next(filter(None, errors))
 
-        def told(given: typing.Any) -> list[typing.Any]:
-            if given is not None and (not isinstance(given, (list, tuple)) or len(given) != len(rows)):
-                raise permanent_failure(f"the result must be a list of {len(rows)}, as many as the function got, got {given!a:.80}", "invalid_result")
-            left = iter(given or [None] * len(rows))
-            return [result or self._told_of_one(next(left)) for result in results]
+        def write_results(results: typing.Any) -> list[typing.Any]:
+            if results is not None and (not isinstance(results, (list, tuple)) or len(results) != len(rows)):
+                raise permanent_failure(f"the result must be a list of {len(rows)}, one for each task, got {results!a:.80}", "invalid_result")
+            remaining = iter(results or [None] * len(rows))
+            return [error or self._write_one_result(next(remaining)) for error in errors]
 
-        return [rows], {}, told
+        return [rows], {}, write_results
 
-    def _told_of_one(self, result: typing.Any) -> typing.Any:
+    def _write_one_result(self, result: typing.Any) -> typing.Any:
         try:
-            return result if isinstance(result, BaseException) else self._told(result)
+            return result if isinstance(result, BaseException) else self._write_result(result)
         except Failure as error:
             return error
 
 
-def _element_type(kind: typing.Any, place: str) -> typing.Any:
-    """Of a list; without the failures that may be in it."""
+def _element_type(kind: typing.Any, path: str) -> typing.Any:
+    """The element type of a list annotation, without `Failure`."""
     if kind is typing.Any:
         return kind
     if typing.get_origin(kind) not in (list, collections.abc.Sequence):
-        raise TypeError(f"{place}: must be a list, as the function gets a chunk of tasks")
+        raise TypeError(f"{path}: must be a list, because the function gets a chunk of tasks")
     element = typing.get_args(kind)[0]
     if typing.get_origin(element) not in (typing.Union, types.UnionType):
         return element
-    return functools.reduce(operator.or_, [choice for choice in typing.get_args(element) if choice is not Failure])
+    return functools.reduce(operator.or_, [member for member in typing.get_args(element) if member is not Failure])
 
 
 # apus/registry.py
 
 if typing.TYPE_CHECKING:
     from typing_extensions import Unpack
-
-
-if typing.TYPE_CHECKING:
 
     class _ByArguments(typing.Protocol):
         @typing.overload
@@ -2735,18 +3622,22 @@ if typing.TYPE_CHECKING:
         ) -> Task[[list[A]], collections.abc.Sequence[R | Failure], [A], R]: ...
 
 
+#: What the decorator adds to a function.
+_TASK_MEMBERS = ("definition", "call", "submit", "asubmit", "submit_in", "asubmit_in", "with_options", "handle")
+
+
 class Registry:
-    """Functions that run tasks, and what is around them."""
+    """Task functions, and the hooks around them."""
 
     def __init__(self) -> None:
-        #: By the type of their tasks. One may be there under its former names, too.
+        #: By task type. A function is also listed under its former types.
         self.definitions: dict[str, Definition] = {}
         self.handlers: dict[str, Handler] = {}
-        #: What a function with arguments cannot have as its type.
+        #: Reserved task types, which only raw-payload functions may use.
         self.taken = BUILTIN_TASK_TYPES
         self._around = Hooks()
         self._lifespan = Hooks()
-        #: What typed calls ask in place of the nodes of `APUS_URL`: it has `ask` and `rest`, as `_Nodes` do.
+        #: If set, typed calls use this transport instead of the nodes in `APUS_URL`.
         self.nodes: typing.Any = None
 
     @typing.overload
@@ -2761,92 +3652,118 @@ class Registry:
     def task(self, **policy: Unpack[Policy]) -> _ByArguments: ...
 
     def task(self, name: typing.Any = None, *, chunk: int | None = None, **policy: typing.Any) -> typing.Any:
-        """Has a function run tasks.
+        """Registers a task function.
 
-        `@apus.task`, also with options: the type of its tasks is the function's name, or what `task_type="mails.send"` says. A submission has
-        its arguments, which come as their annotations say: `resize.submit(Path("a.png"), width=100)`. Options are those of
-        `POST /api/tasks`, and what `Policy` has.
+        `@apus.task`, with or without options: the task type is the function's name, unless `task_type="mails.send"` sets it. Arguments are
+        serialized according to their annotations: `resize.submit(Path("a.png"), width=100)`. `Policy` lists the options.
 
-        `@apus.task("resize")`: it gets the payload, and a `Context` if it has a second parameter; what it returns is the result. If its
-        first parameter is annotated with a dataclass, it gets one, made of the payload's members.
+        `@apus.task("resize")`: the function gets the raw payload, and a `Context` if it has a second parameter. If the first parameter is
+        annotated with a dataclass, the payload is converted to it.
 
-        `chunk=200`: it gets a list of up to so many payloads, and returns a list of as many results. A `Failure` in it fails one of them.
+        `chunk=200`: the function gets a list of up to 200 payloads, and returns one result for each. A `Failure` in that list fails one task.
         """
-        # A method has its own reason to be refused.
+        # Unwrapped so that it gets the error message for methods.
         name = name.__func__ if isinstance(name, classmethod) else name
         if callable(name):
-            return self._add(name, None, None, {})
+            return self._add(name, None, chunk, dict(policy))
         if not isinstance(name, (str, type(None))):
-            raise TypeError(f"the type of tasks is a text, such as @apus.task(\"resize\"), got {name!r:.80}")
+            raise TypeError(f"the task type must be a string, such as @apus.task(\"resize\"), got {name!r:.80}")
         return lambda function: self._add(function, name, chunk, dict(policy))
 
     def _add(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Handler:
+        if isinstance(function, staticmethod):
+            # The class hands out the inner function, so that one needs `submit`.
+            return staticmethod(self._add(function.__func__, name, chunk, policy))
+        definition = self._define(function, name, chunk, policy)
+        definition.check()
+        self._register(definition)
+        return _attach_task(function, Task(definition, definition.options))
+
+    def _define(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Definition:
         check_option_names(policy, Policy.__annotations__, name or getattr(function, "__name__", "@apus.task"))
         if name and "task_type" in policy:
-            raise TypeError(f"{name}: its type is named twice, by the text in front and by task_type={policy['task_type']!r}")
-        type_name = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
-        if not isinstance(type_name, str) or type_name.startswith("<"):
-            raise TypeError(f"{function!r} has no name of its own: name the type of its tasks, such as @apus.task(task_type=\"resize\")")
+            raise TypeError(f"{name}: the task type is named twice, by the first argument and by task_type={policy['task_type']!r}")
+        task_type = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
+        if not isinstance(task_type, str) or task_type.startswith("<"):
+            raise TypeError(f"{function!r} has no name: set the task type, such as @apus.task(task_type=\"resize\")")
         limits = {limit: policy.pop(limit) for limit in ("concurrency", "rate_limit") if limit in policy}
         if limits and "queue" in policy:
-            raise TypeError(f"{type_name}: say {' and '.join(limits)} of the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
+            raise TypeError(f"{task_type}: set {' and '.join(limits)} on the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
         if limits:
-            policy["queue"] = Queue(type_name.lower(), **limits)
-        own = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
-        own["within"] = option_to_json(own.get("within", 1))
+            policy["queue"] = Queue(task_type.lower(), **limits)
+        settings = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
+        settings["within"] = option_to_json(settings.get("within", 1))
         for key, kind in (("former", str), ("final", type)):
-            value = own.get(key, ())
-            own[key] = (value,) if isinstance(value, kind) else tuple(value)
-        if wrong := [error for error in own["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
-            raise TypeError(f"{type_name}: final has exceptions that no retry can help, such as (ValueError,), got {wrong[0]!r:.80}")
-        definition = (Definition if chunk is None else ChunkDefinition)(
-            type_name, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **own)
-        definition.check()
-        served_types = (type_name, *definition.former)
-        for served in served_types:
-            cure = f"rename the function, or name its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{served}\")"
-            if served in self.taken and not definition.has_payload:
-                raise ValueError(f"nodes run tasks of type {served!r} themselves, so {_qualified_name(function)} would not get them: {cure}")
-            known = self.handlers.get(served)
-            if known and not _is_redefinition(known, function):
-                raise ValueError(f"there is a handler for {served!r} already: {_qualified_name(known)}, and now {_qualified_name(function)}: {cure}")
-        if not (known := self.handlers.get(type_name)) or not is_main_module_copy(known, function):
-            self.definitions.update(dict.fromkeys(served_types, definition))
-            self.handlers.update(dict.fromkeys(served_types, function))
-        if isinstance(function, types.FunctionType):
-            made: Task[..., typing.Any, ..., typing.Any] = Task(definition, policy)
-            for member in ("definition", "call", "submit", "asubmit", "submit_in", "asubmit_in", "with_options", "handle"):
-                setattr(function, member, getattr(made, member))
-        return function
+            value = settings.get(key, ())
+            settings[key] = (value,) if isinstance(value, kind) else tuple(value)
+        if invalid := [error for error in settings["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
+            raise TypeError(f"{task_type}: final must list exception classes, such as (ValueError,), got {invalid[0]!r:.80}")
+        return (Definition if chunk is None else ChunkDefinition)(
+            task_type, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **settings)
+
+    def _register(self, definition: Definition) -> None:
+        function, task_types = definition.function, (definition.name, *definition.former)
+        for task_type in task_types:
+            fix = f"rename the function, or set its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{task_type}\")"
+            if task_type in self.taken and not definition.has_payload:
+                raise ValueError(f"nodes run tasks of type {task_type!r} themselves, so {_qualified_name(function)} would not get them: {fix}")
+            existing = self.handlers.get(task_type)
+            if existing and not _is_redefinition(existing, definition):
+                raise ValueError(
+                    f"there is a handler for {task_type!r} already: {_qualified_name(existing)}, and now {_qualified_name(function)}: {fix}")
+        existing = self.handlers.get(definition.name)
+        if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
+            self.definitions.update(dict.fromkeys(task_types, definition))
+            self.handlers.update(dict.fromkeys(task_types, function))
 
     def around(self, hook: H) -> H:
-        """Has a function with one `yield` be around each attempt. One that is `async` is around `async` functions only."""
+        """Wraps each attempt in a generator function with one `yield`. An `async` hook wraps only `async` functions."""
         return self._around.add(hook)
 
     def lifespan(self, hook: H) -> H:
-        """Has a function with one `yield` be around all work: of a process, or, if it is `async`, of an event loop."""
+        """Wraps the life of a worker process, or of its event loop if the hook is `async`, in a generator function with one `yield`."""
         return self._lifespan.add(hook)
 
     def definition(self, task_type: str) -> Definition:
-        """Also of a function that somebody has put into `handlers`."""
-        function, known = self.handlers[task_type], self.definitions.get(task_type)
-        if not known or known.function is not function:
-            known = self.definitions[task_type] = Definition(task_type, function, around=self._around)
-        return known
+        """The definition for a task type. Creates one for a function that was put into `handlers` directly."""
+        function, definition = self.handlers[task_type], self.definitions.get(task_type)
+        if not definition or definition.function is not function:
+            definition = self.definitions[task_type] = Definition(task_type, function, around=self._around)
+        return definition
+
+
+def _attach_task(function: Handler, task: Task[..., typing.Any, ..., typing.Any]) -> Handler:
+    """Adds `submit` and the other members to the callable, or to a wrapper if it takes no attributes or uses those names itself."""
+    is_task = isinstance(getattr(function, "definition", None), Definition)
+    if isinstance(function, types.FunctionType) or is_task or not any(hasattr(function, member) for member in _TASK_MEMBERS):
+        with contextlib.suppress(AttributeError, TypeError, ValueError):
+            for member in _TASK_MEMBERS:
+                setattr(function, member, getattr(task, member))
+            return function
+    if task.definition.has_payload and not inspect.isroutine(function):
+        # Raw-payload handlers have always been returned as they are, and the program may use their other attributes.
+        return function
+    return _attach_task(functools.update_wrapper(functools.partial(function), function, updated=()), task)
 
 
 def _qualified_name(function: Handler) -> str:
     return f"{function.__module__}.{function.__qualname__}" if isinstance(function, types.FunctionType) else f"{function!r}"
 
 
-def _is_redefinition(known: Handler, function: Handler) -> bool:
-    """The same line of a module that is loaded again, or typed anew where there are no files."""
-    if is_main_module_copy(known, function):
+def _is_redefinition(existing: Handler, definition: Definition) -> bool:
+    """Whether it is the same function again: its module was reloaded, or it was retyped in an interactive session."""
+    old, new = underlying_function(existing), underlying_function(definition.function)
+    if is_main_module_copy(old, new):
         return True
-    one, other = (getattr(each, "__code__", None) for each in (known, function))
-    if not one or not other or known.__qualname__ != function.__qualname__ or known.__module__ != function.__module__:
+    old_code, new_code = (getattr(function, "__code__", None) for function in (old, new))
+    if not old_code or not new_code or old.__qualname__ != new.__qualname__ or old.__module__ != new.__module__:
         return False
-    return (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno) or not hasattr(sys.modules.get("__main__"), "__file__")
+    # Two partials of one function, or two instances of one class, share their code but do different work.
+    is_same_code = getattr(old, "__func__", old) is getattr(new, "__func__", new)
+    if is_same_code and existing != definition.function and not (definition.has_payload and inspect.ismethod(existing)):
+        return False
+    is_interactive = not hasattr(sys.modules.get("__main__"), "__file__")
+    return is_interactive or (old_code.co_filename, old_code.co_firstlineno) == (new_code.co_filename, new_code.co_firstlineno)
 
 
 default_registry = Registry()
@@ -5320,58 +6237,61 @@ def fill_in_results(payload: JSON, context: Context) -> JSON:
 
 # apus/gathering.py
 
-#: What an item by itself keeps of the task that it was in.
+#: The fields that a resubmitted item inherits from the merged task.
 _INHERITED_FIELDS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl", "metadata", "fairness_key")
 
 
-def join_payloads(name: str, payloads: list[typing.Any]) -> dict[str, typing.Any]:
-    """The arguments of one call with the lists of all submissions."""
+def join_payloads(task_type: str, parameter: str, payloads: list[typing.Any]) -> dict[str, typing.Any]:
+    """Returns the payload of one call, with the lists of all submissions concatenated."""
     items: list[typing.Any] = []
     for payload in payloads:
-        given = payload.get(DEFAULTS_MEMBER, {}) | payload if isinstance(payload, dict) else {}
-        if not isinstance(given.get(name), list):
-            raise permanent_failure(f"each payload that has gathered must be an object with the list {name!r}, got {payload!a:.80}")
-        items += given[name]
-    return {name: items}
+        if not isinstance(payload, dict):
+            raise permanent_failure(f"each merged payload must be an object with the list {parameter!r}, got {payload!a:.80}")
+        submitted = payload_arguments(task_type, payload, [parameter], [parameter])[parameter]
+        if not isinstance(submitted, list):
+            raise incompatible_payload(f"{task_type}({parameter}): must be list, got {submitted!a:.80}")
+        items += submitted
+    return {parameter: items}
 
 
 def resubmit_items(context: Context, items: list[typing.Any]) -> None:
+    """Implements `Context.again`: submits each item as a task of its own."""
     if "batch" not in context._known:
         if not context.id:
-            raise Failure(f"{len(items)} items are to run again, and this is no single task", type="item_failed")
+            raise Failure(f"{len(items)} items cannot be resubmitted, because the function is not running as a single task", type="item_failed")
         raise TypeError("again is for a function whose payload, or only parameter, is a list")
-    name, plain, given = context._known["batch"]
-    places = _item_positions(items, given)
-    if not places:
+    parameter, serialized, received = context._known["batch"]
+    positions = _item_positions(items, received)
+    if not positions:
         return
     client = context._client
-    if len(given) == 1 or not client:
+    if len(received) == 1 or not client:
         raise Failure("the function could not handle its item", type="item_failed")
     task = client.task(context.id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
-    for place in places:
+    for position in positions:
+        payload = {parameter: [serialized[position]]} if parameter else [serialized[position]]
         try:
-            # Under this key a repeated attempt submits nothing twice.
-            client.submit(
-                context.task_type, {name: [plain[place]]} if name else [plain[place]], idempotency_key=f"again/{context.id}/{place}", **options)
+            # The key keeps a retried attempt from submitting the item twice.
+            client.submit(context.task_type, payload, idempotency_key=f"again/{context.id}/{position}", **options)
         except Refused as error:
-            # An earlier attempt has submitted it in other bytes: by another trace or encoding.
+            # A conflict means that an earlier attempt submitted the item, with another trace context or encoding.
             if not f"{error.problem.get('type')}".endswith(KEY_CONFLICT):
                 raise
 
 
-def _item_positions(items: list[typing.Any], given: list[typing.Any]) -> list[int]:
-    """Where the items stand in the list. Python has one object for equal small values, which may stand at several places."""
-    free: dict[int, collections.deque[int]] = collections.defaultdict(collections.deque)
-    for place, item in enumerate(given):
-        free[id(item)].append(place)
-    places = []
+def _item_positions(items: list[typing.Any], received: list[typing.Any]) -> list[int]:
+    """The index of each item in the received list. One object can be at several indexes, because Python interns small values."""
+    unused: dict[int, collections.deque[int]] = collections.defaultdict(collections.deque)
+    for position, item in enumerate(received):
+        unused[id(item)].append(position)
+    positions = []
     for item in items:
-        left = free.get(id(item)) or next((free[id(other)] for other in given if free[id(other)] and other == item), None)
-        if not left:
-            raise ValueError("again takes items of the list that the function got, each as often as it is there")
-        places.append(left.popleft())
-    return places
+        candidates = unused.get(id(item)) or next((unused[id(other)] for other in received if unused[id(other)] and other == item), None)
+        if not candidates:
+            raise ValueError("again takes items of the list that the function received, each at most as often as it occurs there")
+        positions.append(candidates.popleft())
+    return positions
 
 
 # apus/__init__.py

@@ -18,7 +18,20 @@ import typing
 ABSENT: typing.Any = type("Absent", (), {"__repr__": lambda _: "nothing"})()
 _EXACT_TYPES = frozenset({str, int, bool, bytes})
 _SEQUENCE_TYPES = (list, tuple, collections.deque)
+EXCLUDED_FIELD_ERROR = "an excluded field is not sent, so its value would be lost. Remove exclude=True, or pass it as a separate argument"
 _GENERAL_FIX = "Annotate its exact type, make validators, serializers and __post_init__ idempotent, or pass it as a separate argument"
+
+
+class _Strictness(enum.Enum):
+    #: Ignores excluded fields, with which a model says what its output must not have.
+    RESULT = enum.auto()
+    ARGUMENT = enum.auto()
+    #: Also compares `model_fields_set`.
+    EXACT = enum.auto()
+
+
+def _excluded_fields(value: typing.Any) -> list[str]:
+    return [name for name, info in getattr(type(value), "__pydantic_fields__", {}).items() if info.exclude]
 
 
 def is_model_instance(value: typing.Any) -> bool:
@@ -27,15 +40,15 @@ def is_model_instance(value: typing.Any) -> bool:
 
 def is_exact_copy(value: typing.Any, copy: typing.Any) -> bool:
     """Also compares `model_fields_set`. That is no reason to reject a call, because custom serializers cannot preserve it."""
-    return not _compare(value, copy, "", set(), with_fields_set=True)
+    return not _compare(value, copy, "", set(), _Strictness.EXACT)
 
 
-def find_difference(sent: typing.Any, received: typing.Any, path: str) -> str | None:
+def find_difference(sent: typing.Any, received: typing.Any, path: str, *, is_result: bool = False) -> str | None:
     """Returns an error message that starts with the path of the first difference, or None."""
-    return _compare(sent, received, path, set(), with_fields_set=False)
+    return _compare(sent, received, path, set(), _Strictness.RESULT if is_result else _Strictness.ARGUMENT)
 
 
-def _compare(sent: typing.Any, received: typing.Any, path: str, seen: set[tuple[int, int]], with_fields_set: bool) -> str | None:
+def _compare(sent: typing.Any, received: typing.Any, path: str, seen: set[tuple[int, int]], strictness: _Strictness) -> str | None:
     """`seen` holds the ids of the enclosing pairs, to stop at reference cycles."""
     if sent is received or type(sent) is type(received) and type(sent) in _EXACT_TYPES and sent == received:
         return None
@@ -48,17 +61,21 @@ def _compare(sent: typing.Any, received: typing.Any, path: str, seen: set[tuple[
         return None if _is_equal(sent, received) else _describe_change(sent, received, path)
     elif type(sent) is not type(received):
         return f"{path}: an instance of {type(sent).__name__} would arrive as {type(received).__name__}. Annotate its exact class"
-    elif with_fields_set and is_model_instance(sent) and sent.model_fields_set != received.model_fields_set:
+    elif strictness is _Strictness.EXACT and is_model_instance(sent) and sent.model_fields_set != received.model_fields_set:
         return f"{path}: other fields are set"
     else:
         copied = _object_state(received) or {}
+        for name in _excluded_fields(sent) if strictness is not _Strictness.EXACT else ():
+            value, copy = state.pop(name, ABSENT), copied.pop(name, ABSENT)
+            if strictness is _Strictness.ARGUMENT and find_difference(value, copy, path):
+                return f"{path}.{name}: {EXCLUDED_FIELD_ERROR}"
         children = ((state.get(name, ABSENT), copied.get(name, ABSENT), f"{path}.{name}") for name in state | copied)
     pair = id(sent), id(received)
     if pair in seen:
         return None
     seen.add(pair)
     for one, other, inner in children:
-        if difference := _compare(one, other, inner, seen, with_fields_set):
+        if difference := _compare(one, other, inner, seen, strictness):
             return difference
     seen.remove(pair)
     return None

@@ -1,7 +1,7 @@
 """Converts pydantic models to JSON from which validation restores them.
 
-`model_dump` alone is not reversible. It writes serialization aliases where validation expects validation aliases, drops excluded fields, and
-forgets which fields were set. So the dump is walked together with the model, and corrected at every depth.
+`model_dump` alone is not reversible. It writes serialization aliases where validation expects validation aliases, and forgets which fields were
+set. So the dump is walked together with the model, and corrected at every depth. Excluded fields stay excluded, because they may be secret.
 
 Unset fields are sent with their values, since a default may come from a factory or differ in the worker, and `apus:unset` lists their names.
 Earlier releases ignore that member unless the model forbids or keeps extra fields. Such a model omits fields that hold their default instead.
@@ -14,7 +14,6 @@ import collections.abc
 import contextlib
 import dataclasses
 import functools
-import importlib
 import typing
 
 from apus.comparison import is_exact_copy, is_model_instance
@@ -120,21 +119,15 @@ def _correct_fields(model: typing.Any, data: dict[str, typing.Any], omits_defaul
     fields_set = getattr(model, "model_fields_set", None)
     corrected, moved, unset = dict(data), [], []
     for field in _model_fields(model.__class__):
-        is_excluded = field.dump_key not in data
-        if is_excluded and not (field.info.exclude or getattr(field.info, "exclude_if", None)) or not hasattr(model, field.name):
+        if field.dump_key not in data or not hasattr(model, field.name):
             continue
         value = getattr(model, field.name)
         is_unset = fields_set is not None and field.name not in fields_set
-        if is_unset and (is_excluded or omits_defaults or not ignores_extra) and _holds_default(field.info, value):
+        if is_unset and (omits_defaults or not ignores_extra) and _holds_default(field.info, value):
             corrected.pop(field.dump_key, None)
             continue
-        try:
-            dumped = _dump_excluded(value) if is_excluded else data[field.dump_key]
-        except ValueError:
-            # A validator may recreate the value. If none does, the round trip reports the field.
-            continue
-        dumped = _correct_dump(value, dumped, omits_defaults)
-        if field.input_path == [field.dump_key] or ignores_extra and not is_excluded:
+        dumped = _correct_dump(value, data[field.dump_key], omits_defaults)
+        if field.input_path == [field.dump_key] or ignores_extra:
             # Readers in other languages expect the serialization alias, so it stays wherever it does no harm.
             corrected[field.dump_key] = dumped
         else:
@@ -148,10 +141,6 @@ def _correct_fields(model: typing.Any, data: dict[str, typing.Any], omits_defaul
     return corrected | {UNSET_MEMBER: unset} if unset and ignores_extra else corrected
 
 
-def _dump_excluded(value: typing.Any) -> typing.Any:
-    return importlib.import_module("pydantic_core").to_jsonable_python(value, by_alias=True, round_trip=True)
-
-
 def _holds_default(info: typing.Any, value: typing.Any) -> bool:
     """Whether the worker arrives at the same value if the field is omitted."""
     if typing.get_origin(info.annotation) is typing.Literal and len(typing.get_args(info.annotation)) == 1:
@@ -162,9 +151,7 @@ def _holds_default(info: typing.Any, value: typing.Any) -> bool:
     # In general a factory, such as `date.today`, may return another value in the worker. An empty value is trusted to repeat.
     if info.default_factory is type(value) and is_model_instance(value) and not value.model_fields_set:
         return all(_holds_default(field.info, getattr(value, field.name)) for field in _model_fields(value.__class__))
-    # So is a credential that an excluded field reads from the environment, which must stay out of the payload.
-    is_credential = info.exclude and (isinstance(value, (str, bytes)) or hasattr(value, "get_secret_value"))
-    if is_credential or isinstance(value, (list, dict, set, frozenset, tuple)) and not value:
+    if isinstance(value, (list, dict, set, frozenset, tuple)) and not value:
         with contextlib.suppress(TypeError):
             return is_exact_copy(value, info.default_factory())
     return False
@@ -174,15 +161,15 @@ def load_model(kind: typing.Any, data: typing.Any) -> typing.Any:
     text = to_json(data)
     if UNSET_MEMBER.encode() not in text:
         return kind.model_validate_json(text)
-    model = kind.model_validate_json(to_json(_without_unset_members(data)))
+    model = kind.model_validate_json(to_json(without_unset_members(data)))
     _restore_unset(model, data)
     return model
 
 
-def _without_unset_members(data: typing.Any) -> typing.Any:
+def without_unset_members(data: typing.Any) -> typing.Any:
     if isinstance(data, dict):
-        return {key: _without_unset_members(item) for key, item in data.items() if key != UNSET_MEMBER}
-    return [_without_unset_members(item) for item in data] if isinstance(data, list) else data
+        return {key: without_unset_members(item) for key, item in data.items() if key != UNSET_MEMBER}
+    return [without_unset_members(item) for item in data] if isinstance(data, list) else data
 
 
 def _restore_unset(value: typing.Any, data: typing.Any) -> None:

@@ -24,11 +24,11 @@ import types
 import typing
 import uuid
 
-from apus.comparison import ABSENT, find_difference, is_exact_copy
+from apus.comparison import ABSENT, EXCLUDED_FIELD_ERROR, find_difference, is_exact_copy
 from apus.encoding import to_json
 from apus.errors import NotJSON
 from apus.limits import UNSET_MEMBER
-from apus.pydantic_models import aliased_arguments, load_model, model_encodings, unknown_model_keys
+from apus.pydantic_models import aliased_arguments, load_model, model_encodings, unknown_model_keys, without_unset_members
 
 
 class Mismatch(TypeError):
@@ -110,9 +110,9 @@ def _reload(read: Converter, data: typing.Any, path: str) -> typing.Any:
         raise Mismatch(path, f"the receiver could not rebuild this value. Its class must accept its own field values: {reason}") from None
 
 
-def _verified(read: Converter, value: typing.Any, data: typing.Any, path: str) -> typing.Any:
+def _verified(read: Converter, value: typing.Any, data: typing.Any, path: str, is_result: bool = False) -> typing.Any:
     """Returns `data` if reading it produces `value`."""
-    if difference := find_difference(value, _reload(read, data, path), path):
+    if difference := find_difference(value, _reload(read, data, path), path, is_result=is_result):
         raise Mismatch(path, difference)
     return data
 
@@ -276,7 +276,7 @@ class SerializerFactory:
             return _scalar(kind, operator.attrgetter("value"), kind, [JSON_KINDS[type(value)] for value in values], name)
         if typing.is_typeddict(kind) or issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
             return self._records.get(kind) or _Record(self, kind, path).serializer
-        return _model_serializer(kind) if hasattr(kind, "model_validate_json") else None
+        return _model_serializer(kind, self.is_result) if hasattr(kind, "model_validate_json") else None
 
     def _raw(self, kind: typing.Any, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         if kind in (int, str, bool, float):
@@ -299,7 +299,7 @@ class SerializerFactory:
             for other in [] if self.is_raw else members[:index]:
                 if member.is_ambiguous_with(other):
                     raise TypeError(f"{path}: JSON cannot distinguish {other.name} from {member.name}: annotate only one of them")
-        return _union_serializer(members)
+        return _union_serializer(members, self.is_result)
 
     def _array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         accepted, constructor = _ARRAYS[origin]
@@ -344,7 +344,7 @@ class SerializerFactory:
                 raise Mismatch.expected(keys.name, name, path) from None
 
         def read(data: dict[str, typing.Any], path: str) -> dict[typing.Any, typing.Any]:
-            # A workflow step may take the model that another step returned as a dict.
+            # An earlier version of the function may have had a model here.
             return {read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
                     for name, item in data.items() if name != UNSET_MEMBER}
 
@@ -366,7 +366,7 @@ def _literal_serializer(values: tuple[typing.Any, ...]) -> Serializer:
     return Serializer(name, frozenset(JSON_KINDS[type(value)] for value in values), accepts, read=read, is_verbatim=True)
 
 
-def _union_serializer(members: list[Serializer]) -> Serializer:
+def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
     name = " or ".join(member.name for member in members)
     has_several_records = sum(member.field_names is not None for member in members) > 1
     has_model = any(isinstance(member, _ModelSerializer) for member in members)
@@ -397,14 +397,14 @@ def _union_serializer(members: list[Serializer]) -> Serializer:
 
     def write(value: typing.Any, path: str) -> typing.Any:
         data = first_match([member for member in members if member.accepts(value)], Serializer.dump, value, path)
-        return _verified(read, value, data, path) if needs_round_trip or data is None and value is not None else data
+        return _verified(read, value, data, path, is_result) if needs_round_trip or data is None and value is not None else data
 
     return (_ModelSerializer if has_model else Serializer)(
         name, frozenset().union(*(member.forms for member in members)),
         lambda value: any(member.accepts(value) for member in members), write, read)
 
 
-def _model_serializer(kind: typing.Any) -> Serializer:
+def _model_serializer(kind: typing.Any, is_result: bool) -> Serializer:
     def read(data: typing.Any, path: str) -> typing.Any:
         try:
             return load_model(kind, data)
@@ -412,10 +412,18 @@ def _model_serializer(kind: typing.Any) -> Serializer:
             raise Mismatch(path, f"{error}") from None
 
     def write(model: typing.Any, path: str) -> typing.Any:
+        missing = [name for name, info in kind.model_fields.items() if info.exclude and info.is_required()]
+        if missing and not is_result:
+            raise Mismatch(path, f"{path}.{missing[0]}: {EXCLUDED_FIELD_ERROR}")
         try:
             for data in model_encodings(model, path):
                 try:
-                    return _verified(read, model, data, path)
+                    if not is_result:
+                        return _verified(read, model, data, path)
+                    # Programs in any language read results, so these have no member of the library's own.
+                    plain = without_unset_members(data)
+                    # A result without a required field cannot be read as its model, but it can as JSON.
+                    return plain if missing else _verified(read, model, plain, path, is_result)
                 except (Mismatch, NotJSON) as error:
                     failure = error
         except ValueError as error:
@@ -496,7 +504,8 @@ class _Record:
         if self.non_init_fields:
             data |= self._write_non_init_fields(value, _reload(self.read, data, path), path)
         has_other_attributes = len(getattr(value, "__dict__", ())) > len(data)
-        return _verified(self.read, value, data, path) if self.has_custom_construction or has_other_attributes else data
+        needs_round_trip = self.has_custom_construction or has_other_attributes
+        return _verified(self.read, value, data, path, self.factory.is_result) if needs_round_trip else data
 
     def _write_non_init_fields(self, value: typing.Any, copy: typing.Any, path: str) -> dict[str, typing.Any]:
         """Only those that the constructor does not recreate, because earlier releases reject a payload that has one."""
