@@ -1,6 +1,6 @@
-"""Fixtures for pytest. The installed package brings them; beside a copy of the file `pytest_plugins = ["apus.fixtures"]` does.
+"""pytest fixtures. Installing the package registers them; with a copied library, set `pytest_plugins = ["apus.fixtures"]`.
 
-Each run of pytest imports this module where the package is installed. So what it takes is imported by those who use it.
+pytest imports this module on every run, so `apus.testing` is imported only when a fixture is used.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if typing.TYPE_CHECKING:
 
 
 def _cluster() -> collections.abc.Iterator[Cluster]:
-    """A cluster in memory, whose time the test moves."""
+    """An in-memory cluster with a clock that the test advances."""
     from apus.testing import Cluster
 
     with Cluster() as cluster:
@@ -23,7 +23,7 @@ def _cluster() -> collections.abc.Iterator[Cluster]:
 
 
 def _node(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> collections.abc.Iterator[Node]:
-    """A node of its own in a temporary folder, and a worker in this process."""
+    """A real node in a temporary directory, with a worker in the test's process."""
     from apus.testing import Node
 
     with Node(tmp_path_factory.mktemp("apus")) as node:
