@@ -137,7 +137,8 @@ class TaskHandler:
 
     def _reraise(self, error: BaseException) -> typing.NoReturn:
         """Reports an exception under its full path, from which `TaskError.exception_class` imports it."""
-        if isinstance(error, (apus.Failure, apus.Stopped)) or not isinstance(error, Exception):
+        # The worker looks for final exceptions inside a group, which it can do only with the original.
+        if isinstance(error, (apus.Failure, apus.Stopped)) or not isinstance(error, Exception) or _class_path(error) == results.EXCEPTION_GROUP:
             raise error
         raise RenamedFailure(safe_text(error), type=_class_path(error), retryable=not isinstance(error, self.definition.final)) from error
 

@@ -9,6 +9,7 @@ from apus.django.framework import base
 
 Document = dict[str, typing.Any]
 
+EXCEPTION_GROUP = "builtins.ExceptionGroup"
 _STATUSES = {"completed": "SUCCESSFUL", "processing": "RUNNING"} | dict.fromkeys(("failed", "cancelled", "expired"), "FAILED")
 
 
@@ -34,7 +35,7 @@ def to_result(task: typing.Any, backend: str, document: Document) -> typing.Any:
     result = base.TaskResult(
         task=task, id=document["id"], status=base.TaskResultStatus(_STATUSES.get(document["status"], "READY")), args=args, kwargs=kwargs,
         enqueued_at=enqueued_at, started_at=started_at, last_attempted_at=started_at, finished_at=finished_at, backend=backend,
-        errors=[base.TaskError(exception_class_path=error["type"], traceback=_traceback(error["message"]))] if error else [],
+        errors=[_task_error(error)] if error else [],
         worker_ids=[document.get("worker") or ""] * (document.get("attempt") or 0))
     update(result, _return_value=document.get("result"))
     return result
@@ -49,6 +50,11 @@ def update(result: typing.Any, **fields: typing.Any) -> None:
 def _parse_time(text: str | None) -> datetime.datetime | None:
     # Python 3.10 does not parse the suffix Z.
     return datetime.datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+
+
+def _task_error(error: Document) -> typing.Any:
+    path = EXCEPTION_GROUP if error["type"] == "ExceptionGroup" else error["type"]
+    return base.TaskError(exception_class_path=path, traceback=_traceback(error["message"]))
 
 
 def _traceback(message: str) -> str:
