@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import concurrent.futures
 import json
+import sys
 import threading
 import typing
 
-from django.conf import settings
 from django.db import connections
 
 import apus
@@ -24,7 +24,7 @@ relayed_ids: dict[str, str] = {}
 
 def relay_outbox(client: apus.Client) -> None:
     """Submits the rows that would be committed by now in production. `apus.testing.Cluster` calls it before it looks for tasks."""
-    if not settings.configured:
+    if not _is_test_run():
         return
     if isolation.is_on_event_loop():
         # Django refuses queries on an event loop.
@@ -40,9 +40,14 @@ def relay_outbox(client: apus.Client) -> None:
 
 def flush_outbox(using: str, **details: typing.Any) -> None:
     """Receives `post_migrate`, which `flush` sends without a plan. `flush` itself skips the table unless the app is installed."""
-    if "plan" not in details and (cursor := _outbox_cursor(connections[using])):
+    if "plan" not in details and _is_test_run() and (cursor := _outbox_cursor(connections[using])):
         with cursor:
             cursor.execute("DELETE FROM apus_outbox")
+
+
+def _is_test_run() -> bool:
+    """Django's test runner and pytest-django call `setup_test_environment`, which creates `mail.outbox`."""
+    return hasattr(sys.modules.get("django.core.mail"), "outbox")
 
 
 def _relay_in_temporary_thread(client: apus.Client) -> None:
