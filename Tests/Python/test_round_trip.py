@@ -367,5 +367,7 @@ def test_generated_values_arrive_equal_or_raise(first_seed):
             assert (generator.may_raise or generator.has_excluded) and f"{error}".startswith("identity(value)"), (seed, value, error)
             continue
         arrived += 1
-        assert snapshot(value) == before and is_delivered(value, copies[0], value if generator.has_excluded else copies[1]), (seed, value)
+        # A result omits excluded fields, and in an argument one that was set to its default arrives as unset.
+        is_equal = snapshot(copies[0], False) == snapshot(value, False) if generator.has_excluded else is_delivered(value, *copies)
+        assert is_equal and snapshot(value) == before, (seed, value)
     assert 50 < arrived < 100

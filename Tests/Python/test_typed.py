@@ -283,7 +283,7 @@ def test_functions_of_the_module_can_be_called_by_any_worker() -> None:
         worker.call("ship", {"order": "x"})
     with pytest.raises(KeyError, match="no function is registered for the task type 'shop'.*ship"):
         worker.call("shop")
-    with pytest.raises(ValueError, match="this worker has no functions. Those .* run by apus.work.*ship"):
+    with pytest.raises(ValueError, match="this worker has no functions. Use apus.work.*ship"):
         worker.run()
 
 

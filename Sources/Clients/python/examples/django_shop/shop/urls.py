@@ -18,9 +18,9 @@ def place_order(request: HttpRequest) -> JsonResponse:
     quantity = request.POST.get("quantity", "")
     if not quantity.isdecimal() or not 1 <= int(quantity) <= 1000:
         return JsonResponse({"error": "quantity must be 1 to 1000"}, status=400)
-    with transaction.atomic(), connection.cursor() as cursor:
+    with transaction.atomic():
         order = Order.objects.create(quantity=int(quantity))
-        charge.submit_in(cursor, order.id, UNIT_PRICE)
+        charge.submit_in(connection, order.id, UNIT_PRICE)
         if order.quantity > STOCK:
             # The rollback discards the task together with the order.
             transaction.set_rollback(True)

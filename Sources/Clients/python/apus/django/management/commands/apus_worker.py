@@ -7,16 +7,16 @@ import os
 
 from django.core.management.base import CommandError
 
-from apus.__main__ import _add_worker
 from apus.django.conf import read_settings
 from apus.django.management import ApusCommand, close_connections
+from apus.worker import command
 
 
 class Command(ApusCommand):
     help = "Runs the project's tasks in supervised processes."
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
-        _add_worker(parser)
+        command.add(parser)
 
     def apply_defaults(self, options: argparse.Namespace) -> None:
         # Worker processes are new interpreters. They inherit the environment and `sys.path`, where Django puts --settings and --pythonpath.
