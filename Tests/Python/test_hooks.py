@@ -124,7 +124,7 @@ def test_loops_that_go_on():
     rows.clear()
     worker.call("aload", {}, checkpoint={"resume": [0, 1]})
     assert rows == [("async", 1), ("async", 2)]
-    with pytest.raises(RuntimeError, match="stands inside another one"):
+    with pytest.raises(RuntimeError, match="inside another apus.resume loop"):
         worker.call("nested", {})
 
 

@@ -104,6 +104,12 @@ async def main() -> None:
     report().upper()  # wrong
     total: int = await report()
     await apus.AsyncClient().submit("echo", 1, priority=3)
+    size = apus.step("a", plain, Path("a.png"))
+    apus.step("b", plain, 7)  # wrong
+    total = await apus.astep("c", report)
+    size = await apus.astep("d", plain, Path("a.png"))
+    size = await apus.astep("e", report)  # wrong
+    apus.sleep("f", "soon")  # wrong
 
 
 asyncio.run(main())

@@ -1,4 +1,4 @@
-"""The state of the running attempt, as its handler sees it."""
+"""The running attempt, as its task function sees it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import collections
 import collections.abc
 import contextlib
 import contextvars
+import copy
 import dataclasses
+import json
 import math
 import re
 import threading
@@ -14,12 +16,14 @@ import time
 import typing
 
 from apus.aliases import Duration
+from apus.checkpoints import STEPS_MEMBER, AttemptState, WaitCounter, detach_wait_counts, wait_key
 from apus.codec import current_codec
 from apus.encoding import to_json
 from apus.errors import Stopped, TaskFailed
 from apus.limits import MAX_AWAITED, MAX_CHECKPOINT_BYTES, MAX_SIGNAL_NAME_BYTES, MAX_WAIT_SECONDS
 from apus.options import TaskId, as_list, option_to_json
 from apus.progress import LeaseHandle
+from apus.step_store import STEP_FILE_SECONDS, StepStore
 from apus.tracing import trace_span
 
 if typing.TYPE_CHECKING:
@@ -27,10 +31,10 @@ if typing.TYPE_CHECKING:
 
 
 class Later(BaseException):
-    """Raised by a handler: "not yet". Its slot is free, no retry is used, and the function begins anew after `seconds`.
+    """Raise it to suspend the task: the slot is freed, no retry is used, and the function starts again after `seconds`.
 
-    With `signal` or `task` it begins when these have come, and after `seconds` at the latest; see `Context.wait`. It is no `Exception`, so
-    `except Exception` lets it pass.
+    With `signal` or `task`, it starts again when those have arrived, or after `seconds` at the latest; see `Context.wait`.
+    It is not an `Exception`, so `except Exception` does not catch it.
     """
 
     def __init__(
@@ -40,93 +44,116 @@ class Later(BaseException):
         signals, tasks = as_list(signal), option_to_json(as_list(task))
         if seconds is None and not signals and not tasks:
             raise TypeError("apus.Later needs seconds, a signal or a task, as in apus.Later(300)")
-        #: As nodes get it.
+        #: The member `wait` of the attempt's outcome.
         self._wait: dict[str, typing.Any] = {"signals": signals, "tasks": tasks, "any": any}
+        #: Changes to the `WaitCounter` that apply only if this exception ends the attempt.
+        self._wait_counts: dict[str, int] = {}
         if seconds is not None:
-            # A moment that is past means: at once.
             self._wait["seconds"] = max(0, option_to_json(seconds))
         to_json(self._wait, "apus.Later")
-        # A node would refuse these when the function has ended, and nobody would see the line.
+        # A node would reject these only after the function has ended, when the traceback is gone.
         if self._wait.get("seconds", 0) > MAX_WAIT_SECONDS or len(signals) + len(tasks) > MAX_AWAITED:
-            raise ValueError(f"an attempt may wait for a year, and for {MAX_AWAITED} signals and tasks")
+            raise ValueError(f"an attempt can wait for at most a year, and for at most {MAX_AWAITED} signals and tasks")
         for name in signals:
             if not isinstance(name, str) or not 1 <= len(name.encode()) <= MAX_SIGNAL_NAME_BYTES or re.search(r"[\0-\x1f\x7f]", name):
-                raise ValueError(f"the name of a signal has 1 to {MAX_SIGNAL_NAME_BYTES} bytes without control characters, got {name!r:.80}")
+                raise ValueError(f"a signal name must have 1 to {MAX_SIGNAL_NAME_BYTES} bytes and no control characters, got {name!r:.80}")
         super().__init__(seconds)
 
 
 @dataclasses.dataclass(frozen=True)
+class RunningStep:
+    key: str
+    #: The keys of the waits inside the step.
+    waits: list[str] = dataclasses.field(default_factory=list)
+
+
+active_step: contextvars.ContextVar[RunningStep | None] = contextvars.ContextVar("apus.step", default=None)
+
+
+@dataclasses.dataclass(frozen=True)
 class Context:
-    """What a handler may know of its attempt: it is given to its second parameter, if it has one."""
+    """The running attempt. It is available as `apus.current`, and as the second parameter of a raw handler."""
 
     id: str
     task_type: str
     queue: str
-    #: 1 is the first.
+    #: Starts at 1.
     attempt: int
-    #: Greater in each later attempt: for systems that can refuse what is older.
+    #: A fencing token, which is greater in each later attempt.
     token: str
-    #: By `time.monotonic()`.
+    #: When the attempt times out, on the clock of `time.monotonic()`.
     deadline: float
     metadata: dict[str, str]
-    #: How the tasks ended that this one has waited for.
+    #: The outcomes of the tasks that this one depends on.
     parents: list[dict[str, typing.Any]]
-    #: What an earlier attempt has left by `save`; None: nothing.
+    #: The value that an earlier attempt passed to `save`, or None.
     checkpoint: typing.Any = None
     _lease: LeaseHandle | None = dataclasses.field(default=None, repr=False)
     _client: Client | None = dataclasses.field(default=None, repr=False)
     _stop: threading.Event = dataclasses.field(default_factory=threading.Event, repr=False)
     _reason: list[str] = dataclasses.field(default_factory=list, repr=False)
     _is_stopping: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
-    #: Of each loop of `resume` so far: what it keeps beside its row.
-    _sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list, repr=False)
-    #: Whether one of them runs.
-    _loop: list[bool] = dataclasses.field(default_factory=list, repr=False)
-    #: How the signals and tasks ended that earlier attempts have waited for. The status is None where the time was over first.
+    #: Unix time, which `apus.testing` replaces with its own clock.
+    _now: collections.abc.Callable[[], float] = dataclasses.field(default=time.time, repr=False)
+    _state: AttemptState = dataclasses.field(default_factory=AttemptState, repr=False)
+    #: The outcomes of the signals and tasks that earlier attempts waited for. The status is None if the wait ended first.
     awaited: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
-    #: It has more parents than `parents`, which nodes tell in pages.
+    #: There are more parents than `parents` holds, and they must be requested page by page.
     _has_pages: bool = dataclasses.field(default=False, repr=False)
-    #: What the library knows of the call so far: the `place` of its last loop of `resume`, the `batch` that it got.
+    #: `batch`: the list that the function received, for `again`.
     _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
 
     @classmethod
-    def _of(cls, task: dict[str, typing.Any], **own: typing.Any) -> Context:
-        """Of a task as `POST /api/leases` tells it. `own`: what depends on the process."""
+    def _of(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
+        """`task` is as in the response of `POST /api/leases`."""
         return cls(
             id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
             deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"], checkpoint=task.get("checkpoint"),
-            # A chunk has no id, and nothing of its single tasks.
-            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **own)
+            # A chunk has no id, and must not expose the state of one of its tasks.
+            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **private_fields)
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the worker is to end soon: what can go on elsewhere does well to save, and to raise `Stopped`."""
+        """Whether the worker is shutting down. A function that can continue elsewhere should save and raise `Stopped`."""
         return self._is_stopping()
 
     @property
     def stopped(self) -> str | None:
-        """Why nobody needs the result any more: `cancelled`, `timeout`, `lost` or `shutdown`; None: somebody does."""
+        """Why the result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`. None while it is needed."""
         return self._reason[0] if self._reason else None
 
+    @property
+    def seconds_left(self) -> float:
+        """The time until the attempt times out. It is infinite outside a task."""
+        return max(0.0, self.deadline - time.monotonic())
+
+    @property
+    def step_key(self) -> str:
+        """`TASK_ID/STEP_NAME` of the running step. It is the same in every attempt, so other systems can use it as an idempotency key."""
+        running = active_step.get()
+        if not running:
+            raise RuntimeError("step_key is only available inside a function that apus.step or apus.astep has called")
+        return running.key
+
     def check(self) -> None:
-        """Raises `Stopped` if nobody needs the result any more."""
+        """Raises `Stopped` if the result is no longer needed."""
         if self._stop.is_set():
             raise Stopped(self.stopped)
 
     def sleep(self, seconds: float) -> None:
-        """Like `time.sleep`, but ends with `Stopped` as soon as nobody needs the result any more."""
+        """Like `time.sleep`, but raises `Stopped` as soon as the result is no longer needed. `apus.sleep` frees the slot instead."""
         self._stop.wait(seconds)
         self.check()
 
     def results(self) -> list[typing.Any]:
-        """What the tasks returned that this one has waited for, in the order of its `depends_on`; None for one that has not completed.
+        """The results of the tasks in `depends_on`, in that order, with None for a task that did not complete.
 
-        Those of its `after_group` follow, in the order in which the cluster has accepted them.
+        The results of its `after_group` follow, in the order in which the cluster accepted those tasks.
         """
         return list(self.each_result())
 
     def each_result(self) -> collections.abc.Iterator[typing.Any]:
-        """The same one after the other, with one page of a group in memory."""
+        """Like `results`, but keeps only one page of a group in memory."""
         named = {parent["id"] for parent in self.parents}
         yield from map(self._result, self.parents)
         yield from (self._result(parent) for parent in self._paged() if parent["id"] not in named)
@@ -150,12 +177,13 @@ class Context:
         self, signal: str | collections.abc.Sequence[str] = (), seconds: Duration | None = None, *,
         task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
     ) -> typing.Any:
-        """The value of a signal, or the result of a task; None if `seconds` were over first. Of several a list, the signals first.
+        """Returns the value of a signal or the result of a task, or None after `seconds`. For several, returns a list, signals first.
 
-        The slot is free meanwhile: this attempt ends by `Later`, and the function begins anew when the wait is over. Then this call returns at
-        once. So what stands before it runs again, and a task that the function submits needs an `idempotency_key`.
+        The wait occupies no slot: the attempt ends with `Later`, and the function starts again when the wait is over. This call then
+        returns immediately. Code before it therefore runs again, so put effects into `apus.step`, and give submitted tasks an
+        `idempotency_key`.
 
-        `any`: the first of them is enough. Raises `TaskFailed` for one that has ended without a result.
+        `any`: the first one to arrive ends the wait. Raises `TaskFailed` for a task that ended without a result.
         """
         from apus.tasks import TaskHandle
 
@@ -163,59 +191,79 @@ class Context:
         if not signals and not tasks:
             if signal != () or task != ():
                 return []
-            raise TypeError("wait needs a signal or a task. To come back after some time: raise apus.Later(seconds)")
+            raise TypeError("wait needs a signal or a task. To wait for a time, call apus.sleep(name, seconds) or raise apus.Later(seconds)")
         if not self.id:
-            raise RuntimeError("only the attempt of a single task can wait: no task runs here, or a chunk does")
-        heard = {("signal", each["signal"]) if "signal" in each else ("task", each["id"]): each for each in self.awaited}
-        wanted = [*(("signal", name) for name in signals), *(("task", id.lower()) for id in option_to_json(tasks))]
-        open = [one for one in wanted if not heard.get(one, {}).get("status")]
-        is_met = len(open) < len(wanted) if any else not open
-        if not is_met and (seconds is None or not heard.keys() >= set(open)):
-            names = {kind: [name for of, name in open if of == kind] for kind in ("signal", "task")}
-            raise Later(seconds, signal=names["signal"], task=names["task"], any=any)
+            raise RuntimeError("only a single task can wait: no task runs here, or the function handles a chunk")
+        outcomes = {_awaited_key(entry): entry for entry in self.awaited if entry.get("status")}
+        signal_keys = [wait_key("signal", name) for name in signals]
+        task_keys = [wait_key("task", id.lower()) for id in option_to_json(tasks)]
+        keys = signal_keys + task_keys
+        missing = [key for key in dict.fromkeys(keys) if key not in outcomes]
+        is_satisfied = len(missing) < len(set(keys)) if any else not missing
+        state = self._state
+        if not is_satisfied and (seconds is None or not state.waits.is_replay(missing)):
+            # A wait without a timeout can be repeated, so the task wakes up in time to renew the files of its steps.
+            limit = STEP_FILE_SECONDS if seconds is None and state.steps and state.steps.has_files else seconds
+            later = Later(limit, signal=[name for name, key in zip(signals, signal_keys) if key in missing],
+                          task=[id for id, key in zip(tasks, task_keys) if key in missing], any=any)
+            if seconds is not None:
+                later._wait_counts = state.waits.counts_after_suspending(missing)
+            raise self._suspend(later)
+        state.waits.reached.update(missing)
+        if running := active_step.get():
+            running.waits.extend(missing)
+        elif state.is_in_loop:
+            state.loop_waits.extend(missing)
         values: list[typing.Any] = []
-        for one, given in zip(wanted, signals + tasks):
-            if one not in open and heard[one]["status"] != "completed":
-                raise TaskFailed(heard[one])
-            back = given._back if isinstance(given, TaskHandle) else lambda value: value
-            values.append(None if one in open else back(self._result(heard[one])))
+        for key, target in zip(keys, signals + tasks):
+            outcome = outcomes.get(key)
+            if outcome and outcome["status"] != "completed":
+                raise TaskFailed(outcome)
+            value = self._result(outcome) if outcome else None
+            values.append(target._back(value) if outcome and isinstance(target, TaskHandle) else value)
         return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskHandle)) else values
 
     def again(self, items: collections.abc.Iterable[typing.Any]) -> None:
-        """Submits some items of the list that the function got, each as a task of its own: so a batch can complete without them.
+        """Submits some items of the function's list as separate tasks, so that the batch can complete without them.
 
-        If the list has no other item it raises `Failure`, so the item uses its retries, and ends as a dead letter by itself.
+        If the list has only one item, this raises `Failure`, so that the item uses its retries and becomes a dead letter on its own.
         """
         from apus.gathering import resubmit_items
 
         resubmit_items(self, list(items))
 
     def progress(self, fraction: float, note: str | None = None) -> None:
-        """Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails: as often as you like."""
+        """Reports progress between 0 and 1, which is shown with the task. It never blocks or fails, so it can be called often."""
         if self._lease:
             self._lease.progress(fraction, note)
 
     def save(self, checkpoint: typing.Any) -> None:
-        """Leaves some JSON for the next attempt, in case that this one does not end. Returns once it is safe.
+        """Stores JSON for the next attempt, and returns once it is durable.
 
-        It costs about as much as a task that is submitted: save each second, not each row. Raises `Stopped` if nobody needs the
-        result any more, `Unavailable` if no node can take it.
+        It costs about as much as a submission, so save once per second rather than once per row. Raises `Stopped` if the result is no
+        longer needed, and `Unavailable` if no node responds.
         """
-        if self._sums:
-            raise RuntimeError("apus.resume needs the checkpoint: what is to be kept beside the row goes into a dict, as in apus.resume(rows, sums)")
+        self._state.reject_steps("apus.current.save")
+        if self._state.sums:
+            raise RuntimeError("apus.resume uses the checkpoint: put the values to keep into a dict, as in apus.resume(rows, sums)")
         self._save(checkpoint)
+        if self.id:
+            # A copy, because a later wait may write it again.
+            self._state.saved = json.loads(to_json(checkpoint))
 
-    def _written(self, checkpoint: typing.Any) -> typing.Any:
-        """As nodes get it."""
-        checkpoint = current_codec().write(self.task_type, checkpoint, "checkpoint")
-        size = len(to_json(checkpoint, "checkpoint"))
+    def _encode(self, checkpoint: typing.Any, wait_counts: dict[str, int]) -> typing.Any:
+        return current_codec().write(self.task_type, self._state.waits.attach(checkpoint, wait_counts), "checkpoint")
+
+    def _encode_within_limit(self, checkpoint: typing.Any, wait_counts: dict[str, int] | None = None) -> typing.Any:
+        encoded = self._encode(checkpoint, wait_counts or {})
+        size = len(to_json(encoded, "checkpoint"))
         if size > MAX_CHECKPOINT_BYTES:
             raise ValueError(f"a checkpoint may have {MAX_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
-        return checkpoint
+        return encoded
 
     def _save(self, checkpoint: typing.Any) -> None:
-        checkpoint = self._written(checkpoint)
-        if self._lease and not self._lease.save(checkpoint):
+        encoded = self._encode_within_limit(checkpoint)
+        if self._lease and not self._lease.save(encoded):
             self._end("lost")
             self.check()
 
@@ -223,30 +271,83 @@ class Context:
         self._reason.append(reason)
         self._stop.set()
 
+    def _restore(self) -> None:
+        """Separates the library's parts of the decoded checkpoint from the value that the function sees."""
+        state = self._state
+        if state.is_restored:
+            return
+        state.is_restored = True
+        if self.checkpoint is None and not self.awaited:
+            return
+        checkpoint, counts = detach_wait_counts(self.checkpoint)
+        state.waits = WaitCounter((_awaited_key(entry) for entry in self.awaited if not entry.get("status")), counts)
+        if isinstance(checkpoint, dict) and STEPS_MEMBER in checkpoint:
+            state.steps, checkpoint = StepStore(self, checkpoint), None
+        state.saved = copy.deepcopy(checkpoint)
+        object.__setattr__(self, "checkpoint", checkpoint)
 
-#: Where no task runs, progress and checkpoints are nobody's: a function can be called like any other.
+    def _suspend(self, later: Later, *, is_binding: bool = False) -> Later:
+        self._state.suspension = later
+        self._state.is_suspension_binding |= is_binding
+        return later
+
+    def _attach_checkpoint(self, later: Later) -> None:
+        """The node stores this checkpoint atomically with the suspension."""
+        state = self._state
+        if state.steps:
+            checkpoint = state.steps.checkpoint_for_suspension(later._wait.get("seconds", MAX_WAIT_SECONDS))
+        elif state.position:
+            checkpoint = state.position.checkpoint()
+        elif state.waits.was_stored or state.waits.attach(None, later._wait_counts):
+            checkpoint = state.saved
+        else:
+            return
+        later._wait["checkpoint"] = self._encode_within_limit(checkpoint, later._wait_counts)
+
+
+def _awaited_key(entry: dict[str, typing.Any]) -> str:
+    return wait_key("signal", entry["signal"]) if "signal" in entry else wait_key("task", entry["id"])
+
+
+def _suspensions_in(error: BaseException) -> list[Later]:
+    """Also looks inside exception groups, which `asyncio.TaskGroup` raises. Python 3.10 has them only as a backport."""
+    members = getattr(error, "exceptions", None)
+    if isinstance(members, tuple):
+        return [later for member in members if isinstance(member, BaseException) for later in _suspensions_in(member)]
+    return [error] if isinstance(error, Later) else []
+
+
+#: Discards progress and checkpoints, so that a task function can be called directly.
 NO_ATTEMPT = Context(id="", task_type="", queue="", attempt=0, token="", deadline=math.inf, metadata={}, parents=[])
 active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=NO_ATTEMPT)
 
 
 @contextlib.contextmanager
 def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
-    token = active_context.set(context)
-    about = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
+    """Makes `context` the current attempt, and adds the checkpoint to a `Later` that ends it. The context must already be decoded."""
+    context._restore()
+    state = context._state
+    # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
+    context_token, step_token = active_context.set(context), active_step.set(None)
+    attributes = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
     try:
-        with trace_span("process", context.task_type, about, context.metadata):
+        with trace_span("process", context.task_type, attributes, context.metadata):
             yield
-    except Later as later:
-        if place := context._known.get("place"):
-            # The next attempt goes on with the row that has raised it.
-            later._wait["checkpoint"] = context._written(place.checkpoint())
+            if state.suspension and state.is_suspension_binding:
+                # `gather(return_exceptions=True)` or a bare `except` has swallowed it, and the task must not complete early.
+                raise state.suspension
+    except BaseException as error:
+        state.is_aborted = True
+        for later in _suspensions_in(error):
+            context._attach_checkpoint(later)
         raise
     finally:
-        active_context.reset(token)
+        active_step.reset(step_token)
+        active_context.reset(context_token)
 
 
 class CurrentContext:
-    """The `Context` of the attempt that runs here."""
+    """Forwards to the `Context` of the attempt that runs in this thread or coroutine."""
 
     def __getattr__(self, name: str) -> typing.Any:
         return getattr(active_context.get(), name)

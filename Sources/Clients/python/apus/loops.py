@@ -1,4 +1,4 @@
-"""Loops that go on in the next attempt where the last one was."""
+"""Loops that resume in the next attempt at the position that the last attempt reached."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ import time
 import typing
 
 from apus.aliases import A
+from apus.checkpoints import AttemptState
 from apus.context import Context, active_context
 from apus.encoding import to_json
 from apus.errors import Stopped, Unavailable
 from apus.limits import MAX_CHECKPOINT_BYTES
 
+#: A loop that ends sooner is not worth a request.
 _FIRST_SAVE_SECONDS = 0.5
 _SAVE_INTERVAL_SECONDS = 0.05
 
@@ -27,93 +29,97 @@ def resume(rows: collections.abc.Iterable[A], sums: dict[str, typing.Any] | None
 
 
 def resume(rows: typing.Any, sums: dict[str, typing.Any] | None = None) -> typing.Any:
-    """The rows, which come in the same order each time. The next attempt goes on where this one was: a second back at most.
+    """Yields the rows that earlier attempts have not processed, repeating at most a second of work. Their order must be stable.
 
-    A variable of the function begins anew with each attempt. What the loop adds up belongs into `sums`: a dict that is kept together with
-    the row, and is JSON of at most some 4000 bytes.
+    Local variables are reset in each attempt, so keep totals in `sums`: a dict of up to about 4,000 bytes of JSON that is saved with
+    the position.
 
-    A function may have several such loops, one after the other. They need the checkpoint: `save` is for functions without them. When the
-    worker is to end the loop does, too, and its task goes on elsewhere.
+    A function may have several such loops in sequence. They use the checkpoint, so they cannot be combined with `save` or steps. When the
+    worker shuts down, the loop stops and the task continues on another worker.
     """
     context = active_context.get()
-    # Where no task runs, all share one.
-    context = context if context.id else dataclasses.replace(context, _sums=[], _loop=[], _known={})
-    place = _LoopPosition(context, {} if sums is None else sums)
-    return _resume_async(rows, place) if hasattr(rows, "__aiter__") else _resume(rows, place)
+    # All calls outside a task share one context, which must stay unchanged.
+    context = context if context.id else dataclasses.replace(context, _state=AttemptState())
+    position = LoopPosition(context, {} if sums is None else sums)
+    return _resume_async(rows, position) if hasattr(rows, "__aiter__") else _resume(rows, position)
 
 
-def _resume(rows: collections.abc.Iterable[A], place: _LoopPosition) -> collections.abc.Iterator[A]:
-    with place:
-        for row in rows if place.is_open else ():
-            if place.is_new():
+def _resume(rows: collections.abc.Iterable[A], position: LoopPosition) -> collections.abc.Iterator[A]:
+    with position:
+        for row in rows if position.is_unfinished else ():
+            if position.advance():
                 yield row
-                place.leave()
+                position.complete_row()
 
 
-async def _resume_async(rows: collections.abc.AsyncIterable[A], place: _LoopPosition) -> collections.abc.AsyncIterator[A]:
-    with place:
-        if place.is_open:
+async def _resume_async(rows: collections.abc.AsyncIterable[A], position: LoopPosition) -> collections.abc.AsyncIterator[A]:
+    with position:
+        if position.is_unfinished:
             async for row in rows:
-                if place.is_new():
+                if position.advance():
                     yield row
-                    place.leave()
+                    position.complete_row()
 
 
-class _LoopPosition:
-    """How far a loop of `resume` is. The checkpoint has the number of the loop, of its rows that are done, and the sums of all loops so far."""
+class LoopPosition:
+    """The progress of one `resume` loop. The checkpoint holds the loop's index, its number of completed rows, and the sums of all loops."""
 
     def __init__(self, context: Context, sums: dict[str, typing.Any]) -> None:
         self.context = context
+        self.state = context._state
         self.sums = sums
         self.row = 0
 
-    def __enter__(self) -> _LoopPosition:
-        """When its first row is asked for."""
-        context = self.context
-        if context._loop:
-            raise RuntimeError("apus.resume stands inside another one: only one of them can go on where it was")
-        context._loop.append(True)
-        self.loop = len(context._sums)
-        context._sums.append(self.sums)
-        saved: dict[str, typing.Any] = context.checkpoint if isinstance(context.checkpoint, dict) else {}
-        loop, done = saved.get("resume") or (0, 0)
-        #: An earlier attempt has ended the loops before the one that it was in.
-        self.is_open = self.loop >= loop
-        self.done = done if self.loop == loop else 0
-        if kept := saved.get("sums", [])[self.loop:self.loop + 1]:
+    def __enter__(self) -> LoopPosition:
+        """Runs when the first row is requested."""
+        state = self.state
+        state.reject_steps("apus.resume")
+        if state.is_in_loop:
+            raise RuntimeError("apus.resume is used inside another apus.resume loop: only the outer loop can be resumed")
+        state.is_in_loop = True
+        self.index = len(state.sums)
+        state.sums.append(self.sums)
+        saved: dict[str, typing.Any] = self.context.checkpoint if isinstance(self.context.checkpoint, dict) else {}
+        saved_index, completed = saved.get("resume") or (0, 0)
+        # An earlier attempt has finished all loops before the saved one.
+        self.is_unfinished = self.index >= saved_index
+        self.completed = completed if self.index == saved_index else 0
+        if saved_sums := saved.get("sums", [])[self.index:self.index + 1]:
             self.sums.clear()
-            self.sums.update(kept[0])
-        # What ends at once is not worth a request.
-        self.due = time.monotonic() + _FIRST_SAVE_SECONDS
+            self.sums.update(saved_sums[0])
+        self.next_save = time.monotonic() + _FIRST_SAVE_SECONDS
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.context._loop.clear()
+        self.state.is_in_loop = False
 
-    def is_new(self) -> bool:
+    def advance(self) -> bool:
+        """Moves to the next row, and returns whether it still has to be processed."""
         self.row += 1
-        return self.row > self.done
+        return self.row > self.completed
 
-    def leave(self) -> None:
-        """A row is done."""
-        self.done = self.row
-        self.context._known["place"] = self
-        if self.context.is_stopping:
+    def complete_row(self) -> None:
+        context, state = self.context, self.state
+        self.completed = self.row
+        state.position = self
+        if state.loop_waits:
+            state.waits.forget(state.loop_waits)
+            state.loop_waits.clear()
+        if context.is_stopping:
             with contextlib.suppress(Unavailable):
-                self.context._save(self.checkpoint())
+                context._save(self.checkpoint())
             raise Stopped("shutdown")
-        self.context.check()
-        if self.context._lease and time.monotonic() > self.due:
-            self.due = time.monotonic() + _SAVE_INTERVAL_SECONDS
-            self.context._lease.keep(self.context._written(self.checkpoint()))
+        context.check()
+        if context._lease and time.monotonic() > self.next_save:
+            self.next_save = time.monotonic() + _SAVE_INTERVAL_SECONDS
+            context._lease.keep(context._encode_within_limit(self.checkpoint()))
 
     def checkpoint(self) -> dict[str, typing.Any]:
-        """A copy: the loop goes on while it is told."""
-        checkpoint: dict[str, typing.Any] = {"resume": [self.loop, self.done]}
-        if any(self.context._sums):
-            checkpoint["sums"] = self.context._sums
+        """Returns a copy, because the loop continues while the checkpoint is being sent."""
+        checkpoint: dict[str, typing.Any] = {"resume": [self.index, self.completed]}
+        if any(self.state.sums):
+            checkpoint["sums"] = self.state.sums
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
             raise ValueError(f"the sums of apus.resume have {len(text)} bytes as JSON; a checkpoint may have {MAX_CHECKPOINT_BYTES}")
-        copy: dict[str, typing.Any] = json.loads(text)
-        return copy
+        return typing.cast("dict[str, typing.Any]", json.loads(text))

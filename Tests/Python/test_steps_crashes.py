@@ -1,0 +1,161 @@
+"""Steps in worker processes: crashes, shutdown, backups and restricted tokens."""
+
+# ruff: noqa: F811  Fixtures of other modules are imported, and named as parameters.
+
+import collections
+import contextlib
+import http.server
+import signal
+import threading
+
+import pytest
+from clusters import Nodes
+from conftest import free_port, until
+from test_program import serve  # noqa: F401
+from test_testing_both import apus
+from test_tokens import token  # noqa: F401
+
+TASKS = """
+    import os, pathlib, sys, time, urllib.request
+    import apus
+
+    def count(url: str, size: int) -> str:
+        urllib.request.urlopen(f"{url}/{apus.current.step_key}").close()
+        return "x" * size
+
+    def wait_for_file(name):
+        while not pathlib.Path(name).exists():
+            time.sleep(0.01)
+
+    @apus.task
+    def ten_steps(url: str, directory: str) -> int:
+        total = 0
+        for n in range(10):
+            total += len(apus.step(f"{n}", count, url, 1_000_000 if n == 5 else 1000))
+            pathlib.Path(directory, "lease").write_text(apus.current._lease.id)
+            pathlib.Path(directory, f"saved {n}").touch()
+            wait_for_file(f"{directory}/continue {n}")
+        return total
+
+    @apus.task
+    async def sleeper(url: str, size: int) -> int:
+        first = await apus.astep("first", count, url, size)
+        await apus.asleep("pause", 0.2)
+        apus.current.wait(signal=f"continue {apus.current.id}")
+        return len(first + await apus.astep("second", count, url, 1))
+
+    @apus.task
+    def until_shutdown(url: str) -> None:
+        def first():
+            count(url, 0)
+            while not apus.current.is_stopping:
+                time.sleep(0.01)
+
+        apus.step("first", first)
+        apus.step("second", count, url, 0)
+
+    @apus.task
+    def one_step(url: str, size: int) -> int:
+        return len(apus.step("only", count, url, size))
+
+    @apus.task
+    def dies_before_the_save(url: str) -> None:
+        apus.step("only", lambda: count(url, 0) or apus.current.attempt == 1 and os._exit(9))
+    """
+
+
+@pytest.fixture
+def counter():
+    """An HTTP server that counts the requests for each step name."""
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            server.counts[self.path.rpartition("/")[2]] += 1
+            server.keys.add(self.path)
+            self.send_response(204)
+            self.end_headers()
+
+        def log_message(self, *_):
+            pass
+
+    with http.server.HTTPServer(("127.0.0.1", free_port()), Handler) as server:
+        server.counts, server.keys, server.url = collections.Counter(), set(), f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@contextlib.contextmanager
+def single_node(directory):
+    directory.mkdir()
+    nodes = Nodes(directory, ["a"])
+    try:
+        nodes.restart("a")
+        yield nodes
+    finally:
+        nodes.kill(*nodes.processes)
+
+
+def submit(nodes, task_type, payload):
+    body = {"task_type": task_type, "payload": payload, "max_retries": 0}
+    return until(lambda: (response := nodes.send("POST", "/api/tasks", body))[0] < 300 and response[1]["id"], "a worker serves the type")
+
+
+def test_each_effect_happens_once_although_worker_and_node_are_killed_after_each_save(run, counter, tmp_path):
+    with single_node(tmp_path / "nodes") as nodes:
+        def start_worker():
+            # A restarted node waits for the old lease to expire, and only `apus.work` can shorten that.
+            return run(TASKS + "\n    apus.work(sys.argv[1], slots=1, lease_seconds=5)", url=nodes.urls[0])
+
+        worker = start_worker()
+        id = submit(nodes, "ten_steps", {"url": counter.url, "directory": f"{tmp_path}"})
+        for n in range(10):
+            until((tmp_path / f"saved {n}").exists, f"step {n} is saved")
+            nodes.kill("a")
+            worker.kill()
+            (tmp_path / f"continue {n}").touch()
+            nodes.restart("a")
+            if n != 5:
+                # Letting each lease expire would take five seconds per step.
+                nodes.call("POST", f"/api/leases/{(tmp_path / 'lease').read_text()}/release", {})
+            worker = start_worker()
+        task = nodes.end(id)
+    assert (task["result"], counter.counts) == (1_009_000, {f"{n}": 1 for n in range(10)}) and task["attempt"] >= 11
+
+
+def test_a_crash_before_the_save_repeats_the_step_with_the_same_key(serve, node, counter):
+    serve(TASKS, "--slots", "1")
+    task = node.ended(node.submit("dies_before_the_save", {"url": counter.url}, retry={"base": 0.01}))
+    assert (task["status"], counter.counts, counter.keys) == ("completed", {"only": 2}, {f"/{task['id']}/only"})
+
+
+def test_a_stopping_worker_hands_the_task_over_between_two_steps(serve, node, counter):
+    worker = serve(TASKS, "--slots", "1")
+    id = node.submit("until_shutdown", {"url": counter.url}, max_retries=0)
+    until(lambda: counter.counts, "the first step runs")
+    worker.process.send_signal(signal.SIGTERM)
+    assert (worker.code(), counter.counts) == (0, {"first": 1})
+    serve(TASKS, "--slots", "1")
+    assert (node.ended(id)["status"], counter.counts) == ("completed", {"first": 1, "second": 1})
+
+
+def test_steps_and_their_files_are_restored_into_another_cluster(serve, node, counter, tmp_path):
+    worker = serve(TASKS, "--slots", "1")
+    id = node.submit("sleeper", {"url": counter.url, "size": 100_000})
+    until(lambda: node.task(id)["status"] == "blocked", "it waits for the signal")
+    apus.Client(node.url).backup(tmp_path / "backup")
+    worker.kill()
+    with single_node(tmp_path / "nodes") as nodes:
+        client = apus.Client(*nodes.urls)
+        client.restore(tmp_path / "backup", keep_settings=True)
+        serve(TASKS, "--slots", "1", url=nodes.urls[0])
+        client.signal(f"continue {id}")
+        assert (client.result(id), counter.counts) == (100_001, {"first": 1, "second": 1})
+
+
+def test_a_token_with_patterns_can_save_small_results_only(serve, node, counter, token):
+    worker = serve(TASKS, "--slots", "1", "--queues", "shop", before=("env", f"APUS_TOKEN={token}"))
+    small, large = (node.ended(node.submit("one_step", {"url": counter.url, "size": size}, queue="shop")) for size in (2000, 5000))
+    worker.kill()
+    assert (small["result"], large["status"], large["attempt"], large["error"]["type"]) == (2000, "failed", 1, "step_storage_refused")
+    assert "step 'only'" in large["error"]["message"] and "token without patterns" in large["error"]["message"]
