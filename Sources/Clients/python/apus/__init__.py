@@ -47,6 +47,10 @@ from apus.policy import every as every
 from apus.policy import exponential as exponential
 from apus.registry import Registry as Registry
 from apus.registry import around, lifespan, task
+from apus.steps import asleep as asleep
+from apus.steps import astep as astep
+from apus.steps import sleep as sleep
+from apus.steps import step as step
 from apus.tasks import Task, TaskHandle
 from apus.version import __version__ as __version__
 from apus.worker.threaded import Worker, work
