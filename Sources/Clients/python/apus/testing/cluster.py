@@ -1,10 +1,12 @@
-"""The cluster that tests see."""
+"""The in-memory cluster that tests use."""
 
 from __future__ import annotations
 
+import asyncio
 import collections.abc
 import datetime
 import json
+import time
 import types
 import typing
 
@@ -24,36 +26,37 @@ from .waiting import WaitingLedger
 
 R = typing.TypeVar("R")
 
-#: One run of everything that is due makes so many attempts at most: beyond that something submits itself again and again.
-_ATTEMPTS = 100_000
-#: How long a thread waits for an attempt that another one runs.
-_PATIENCE = 60
+#: More attempts than this mean that tasks keep submitting each other.
+_MAX_ATTEMPTS_PER_RUN = 100_000
+#: How long a request waits for an attempt that another thread or coroutine runs.
+_WAIT_TIMEOUT_SECONDS = 60
+_POLL_SECONDS = 0.002
 
 
 class Cluster:
-    """Answers all clients of this process, as long as its `with` block lasts.
+    """Handles the requests of all clients in this process during its `with` or `async with` block.
 
-    - `worker`: one that has functions of its own, beside those of `apus.task`.
-    - `now`: when its time begins; now unless said.
+    - `worker`: a worker whose functions run in addition to those of `apus.task`.
+    - `now`: the initial time of its clock; by default the current time.
     """
 
     def __init__(self, worker: apus.Registry | None = None, *, now: datetime.datetime | None = None) -> None:
         start = (now or datetime.datetime.now(datetime.timezone.utc)).timestamp()
         self._ledger = WaitingLedger(int(start * 1000), self._known)
         self._routes = Routes(self._ledger, self._stop)
-        #: What the test has run in place of what others serve.
+        #: The test's replacements for task functions.
         self._substitutes = apus.Registry()
         self._substitutes.taken = frozenset()
-        #: Like `apus.task`: has a function run tasks of a type that others serve, or that is not to run as ever.
+        #: Like `apus.task`: registers a replacement for a task function, or for a type that another program serves.
         self.task = self._substitutes.task
-        of_nodes = builtin_types.registry(self._workflow_of, self._routes)
-        self._registries = [self._substitutes, *([worker] if worker else []), default_registry, of_nodes]
+        builtin = builtin_types.registry(self._workflow_of, self._routes)
+        self._registries = [self._substitutes, *([worker] if worker else []), default_registry, builtin]
         self._declared: set[tuple[str, str]] = set()
         self._known_functions = 0
-        #: For tests that submit or ask by themselves.
+        #: For tests that send their own requests.
         self.client = apus.Client(URL)
         self._runner = Runner(self._ledger, self.client)
-        self._transport = Transport(self._answer)
+        self._transport = Transport(self._respond, self._respond_async)
 
     def __enter__(self) -> Cluster:
         self._transport.open()
@@ -63,12 +66,42 @@ class Cluster:
         self._transport.close()
         self._runner.close()
 
-    # What tests do
+    async def __aenter__(self) -> Cluster:
+        return self.__enter__()
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: types.TracebackType | None) -> None:
+        """Unlike a plain `with` block, waits for async lifespans on this loop to exit."""
+        try:
+            await self._runner.aclose_lifespans()
+        finally:
+            self.__exit__(kind, error, trace)
+
+    # Running tasks
 
     def run(self) -> None:
-        """Runs all that is due, and what comes of it."""
+        """Runs all tasks that are due, including those that they submit. Async functions run on a background loop."""
+        for attempt in self._due_attempts():
+            self._runner.run(*attempt)
+
+    async def arun(self) -> None:
+        """Like `run`, but async functions and async lifespans run on the caller's loop, so they can share its connections."""
+        for attempt in self._due_attempts():
+            await self._runner.arun(*attempt)
+
+    def advance(self, **duration: float) -> None:
+        """Moves the clock, and runs each task at the time when it becomes due. Takes the arguments of `timedelta`: `advance(minutes=5)`."""
+        for _ in self._clock_stops(datetime.timedelta(**duration)):
+            self.run()
+
+    async def aadvance(self, **duration: float) -> None:
+        """Like `advance`, but runs tasks as `arun` does."""
+        for _ in self._clock_stops(datetime.timedelta(**duration)):
+            await self.arun()
+
+    def _due_attempts(self) -> collections.abc.Iterator[tuple[list[Task], apus.Definition, apus.Registry]]:
+        """Starts attempts one at a time, until no task is ready."""
         task: Task | None = None
-        for _ in range(_ATTEMPTS):
+        for _ in range(_MAX_ATTEMPTS_PER_RUN):
             with self._ledger.lock:
                 task = self._ledger.next_ready()
                 if not task:
@@ -78,25 +111,25 @@ class Cluster:
                 tasks = [task, *(self._ledger.ready_like(task, definition.chunk - 1) if definition.chunk else [])]
                 for each in tasks:
                     self._ledger.begin(each)
-            self._runner.run(tasks, definition, registry)
-        raise RuntimeError(f"there is no end of tasks after {_ATTEMPTS} attempts, the last one of {task and task.spec.task_type!r}")
+            yield tasks, definition, registry
+        raise RuntimeError(f"there is no end of tasks after {_MAX_ATTEMPTS_PER_RUN} attempts, the last one of {task and task.spec.task_type!r}")
 
-    def advance(self, **duration: float) -> None:
-        """Moves the time, and runs what becomes due meanwhile, each at its moment: `advance(minutes=5)`, as with `timedelta`."""
-        end = self._ledger.now + int(datetime.timedelta(**duration).total_seconds() * 1000)
+    def _clock_stops(self, duration: datetime.timedelta) -> collections.abc.Iterator[None]:
+        """Moves the clock, and yields at each time when something becomes due."""
+        end = self._ledger.now + int(duration.total_seconds() * 1000)
         self._declare()
-        self.run()
-        while (time := self._next()) is not None and time <= end:
-            self._ledger.now = max(time, self._ledger.now)
+        yield
+        while (due := self._next_due()) is not None and due <= end:
+            self._ledger.now = max(due, self._ledger.now)
             self._routes.schedules.fire()
-            self.run()
+            yield
         self._ledger.now = end
 
-    def _next(self) -> int | None:
-        times = [time for time in (self._ledger.next_alarm, self._routes.schedules.next()) if time is not None]
+    def _next_due(self) -> int | None:
+        times = [due for due in (self._ledger.next_alarm, self._routes.schedules.next()) if due is not None]
         return min(times, default=None)
 
-    # What tests look at
+    # Inspection
 
     @property
     def now(self) -> datetime.datetime:
@@ -104,12 +137,12 @@ class Cluster:
 
     @property
     def tasks(self) -> list[JSON]:
-        """All that came, in their order, as `GET /api/tasks/ID` tells them."""
+        """All tasks in submission order, in the format of `GET /api/tasks/ID`."""
         return [current_codec().read(json.loads(dumped(task.document()))) for task in self._tasks]
 
     @property
     def failures(self) -> list[Failure]:
-        """Attempts that have failed, in their order, those included that were made again."""
+        """All failed attempts in order, including those that were retried."""
         return self._runner.failures
 
     @typing.overload
@@ -118,7 +151,7 @@ class Cluster:
     def submitted(self, task: apus.Task[..., typing.Any, ..., R]) -> list[apus.Call[R]]: ...
 
     def submitted(self, task: typing.Any) -> list[typing.Any]:
-        """What was submitted of a function: calls that are equal to `resize.call(...)`. Of a type that is named: payloads."""
+        """For a function, its submitted calls, which compare equal to `resize.call(...)`. For a type name, the payloads."""
         definition = getattr(task, "definition", None)
         names = (definition.name, *definition.former) if definition else (task,)
         payloads = [current_codec().read(json.loads(known.spec.payload)) for known in self._tasks if known.spec.task_type in names]
@@ -128,24 +161,43 @@ class Cluster:
     def _tasks(self) -> list[Task]:
         return [task for task in self._ledger.tasks.values() if task.role != "root"]
 
-    # What the code under test asks
+    # Requests of the code under test
 
-    def _answer(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
+    def _respond(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
+        response, awaited = self._route(method, path, body, content_type)
+        if not awaited:
+            return response
+        # No lock is held while functions run, because they send requests too, also from other threads.
+        self.run()
+        with self._ledger.news:
+            self._ledger.news.wait_for(lambda: not self._runner.runs_in_another_thread(awaited), _WAIT_TIMEOUT_SECONDS)
+        return self._response_after_wait(method, response, awaited)
+
+    async def _respond_async(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
+        response, awaited = self._route(method, path, body, content_type)
+        if not awaited:
+            return response
+        with self._runner.waiting():
+            await self.arun()
+            deadline = time.monotonic() + _WAIT_TIMEOUT_SECONDS
+            while self._runner.may_progress(awaited) and time.monotonic() < deadline:
+                await asyncio.sleep(_POLL_SECONDS)
+                await self.arun()
+        return self._response_after_wait(method, response, awaited)
+
+    def _route(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[tuple[int, bytes], Task | None]:
+        """Returns the immediate response, and the task whose end the request waits for."""
         with self._ledger.lock:
             self._declare()
             self._routes.awaited = None
-            status, text = self._routes.answer(method, path, body, content_type)
-            task = self._routes.awaited
-        if not task:
-            return status, text
-        # Functions submit and wait, too, also in threads: so nothing is locked while they run.
-        self.run()
-        with self._ledger.news:
-            self._ledger.news.wait_for(lambda: not self._runner.runs_elsewhere(task), _PATIENCE)
-            return (status, text) if task.is_open and method == "POST" else (200, dumped(task.document()).encode())
+            return self._routes.answer(method, path, body, content_type), self._routes.awaited
+
+    def _response_after_wait(self, method: str, immediate: tuple[int, bytes], task: Task) -> tuple[int, bytes]:
+        with self._ledger.lock:
+            return immediate if task.is_open and method == "POST" else (200, dumped(task.document()).encode())
 
     def _declare(self) -> None:
-        """What the code says of its types, queues and schedules holds, as after a deploy. Modules may still be imported."""
+        """Declares the types, queues and schedules in the code, as a deploy does. A test may import more modules at any time."""
         if self._known_functions == len(default_registry.definitions):
             return
         self._known_functions = len(default_registry.definitions)
@@ -156,12 +208,12 @@ class Cluster:
                     self._routes.declare(kind, name, body)
 
     def _known(self) -> collections.abc.Iterable[str]:
-        """Types of tasks that can be submitted."""
+        """The task types that can be submitted."""
         return {*BUILTIN_TASK_TYPES, WAIT, *(name for registry in self._registries for name in registry.handlers)}
 
     def _registry_of(self, task: Task) -> apus.Registry:
         name = task.spec.task_type
-        # What a node runs itself never gets to a function of the code, though that may have such a name.
+        # Nodes run built-in types themselves, even if a function of the application has the same name.
         registries = [self._substitutes, self._registries[-1]] if name in BUILTIN_TASK_TYPES else self._registries
         found = next((registry for registry in registries if name in registry.handlers), None)
         if found:

@@ -1,4 +1,4 @@
-"""Why a task of a cluster in memory does not run."""
+"""Explains why a task of the in-memory cluster is not running. The texts match those of a node."""
 
 from __future__ import annotations
 
@@ -8,16 +8,20 @@ from .problems import JSON
 from .records import GATE, NODE, WAIT, Task
 
 REASONS = ("free", "delayed", "retrying", "paused", "limit", "breaker", "others", "unserved", "moving")
-_WORDS = {"next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue_paused": "paused", "order": "others", "dependencies": "others"}
+_WAITING_REASONS = {
+    "next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue_paused": "paused", "order": "others", "dependencies": "others"}
 
 
 def waiting(task: Task, ledger: Ledger) -> str | None:
-    """The reason under which lists and sums have it."""
-    return _WORDS.get(explain(task, ledger)["reason"])
+    """The category under which task lists and summaries count it."""
+    return _WAITING_REASONS.get(explain(task, ledger)["reason"])
 
 
-def _hold(task: Task, open: list[str]) -> str:
+def _blocker(task: Task, open: list[str], ledger: Ledger) -> str:
     """What a blocked task waits for."""
+    if task.role == "root":
+        steps = [step for step in ledger.tasks.values() if step.workflow == task.id and step.role == "step" and not step.is_purged]
+        return f"{sum(step.is_open for step in steps)} of its {len(steps)} steps"
     if task.is_suspended:
         names = [f'the signal "{each.signal}"' if each.signal else f"task {each.id}" for each in task.awaited if each.is_open]
         return f"{len(names)} tasks and signals" if len(names) > 3 else (" or " if task.awaits_any else " and ").join(names)
@@ -51,7 +55,7 @@ def explain(task: Task, ledger: Ledger) -> JSON:
         waits_for = [id for id in task.spec.depends_on if id not in task.parents]
         if task.is_suspended:
             waits_for, until = [each.id for each in task.awaited if each.is_open], rfc3339(task.due or 0)
-        reason, detail = "dependencies", f"it waits for {_hold(task, waits_for)}"
+        reason, detail = "dependencies", f"it waits for {_blocker(task, waits_for, ledger)}"
     elif ledger.queues.get(task.spec.queue, {}).get("paused"):
         reason, detail = "queue_paused", f'its queue "{task.spec.queue}" is paused: nothing of it starts until somebody resumes it'
     else:
@@ -59,4 +63,4 @@ def explain(task: Task, ledger: Ledger) -> JSON:
         reason, detail = "next", f"it is ready: {NODE} runs it when the test says so"
     return {
         "id": task.id, "status": task.status, "node": NODE, "reason": reason, "detail": detail, "ahead": ahead, "until": until,
-        "waits_for": waits_for, "waiting": _WORDS.get(reason)}
+        "waits_for": waits_for, "waiting": _WAITING_REASONS.get(reason)}

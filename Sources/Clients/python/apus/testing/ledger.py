@@ -387,7 +387,9 @@ class Ledger:
     def renew(self, task: Task) -> None:
         """Begins its next run, in which it is blocked until `go_on`."""
         task.run += 1
-        task.begun_at, task.awaited, task.has_met_group, task.result = self.now, [], False, None
+        # A retry keeps the signals and results that have arrived. A completed step of a workflow starts from scratch.
+        arrived = [each for each in task.awaited if each.outcome and each.outcome["status"] == "completed" and task.status != "completed"]
+        task.begun_at, task.awaited, task.has_met_group, task.result = self.now, arrived, False, None
         task.attempt = task.failures = 0
         task.expires = task.spec.expiry = task.error = task.started_at = task.finished_at = None
         task.is_cancel_requested = False

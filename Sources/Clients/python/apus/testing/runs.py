@@ -1,10 +1,11 @@
-"""Runs functions for a cluster in memory: as a worker does, but in the thread that asks for it."""
+"""Runs attempts for the in-memory cluster as a worker would, but in the caller's thread or on the caller's event loop."""
 
 from __future__ import annotations
 
 import asyncio
 import collections.abc
 import contextlib
+import contextvars
 import dataclasses
 import inspect
 import json
@@ -15,25 +16,30 @@ import apus
 from apus.attempts import run_attempt
 from apus.worker.handler_loops import HandlerLoops
 from apus.worker.outcomes import Outcome
+from apus.worker.threaded import Running, ThreadDesk
 
 from .fields import rfc3339
 from .ledger import Ledger
+from .lifespans import LoopLifespan
 from .problems import JSON, NotInMemory
 from .records import Task, dumped
+
+#: The ids of the tasks whose attempts have called the current code. There are several if a task waits for another one's result.
+_enclosing_tasks: contextvars.ContextVar[frozenset[str]] = contextvars.ContextVar("apus.testing", default=frozenset())
 
 
 @dataclasses.dataclass
 class Failure:
-    """An attempt that has failed."""
+    """A failed attempt."""
 
     task_type: str
-    #: 1 is the first.
+    #: Starts at 1.
     attempt: int
-    #: A stable word, or the name of the exception.
+    #: A stable error type, or the name of the exception.
     type: str
-    #: Its cause first, then its place and the stack, unless it was an `apus.Failure`.
+    #: The cause, followed by the location and the traceback unless the exception was an `apus.Failure`.
     message: str
-    #: The id of its task.
+    #: The id of the task.
     task: str
 
     def __repr__(self) -> str:
@@ -41,37 +47,89 @@ class Failure:
 
 
 class _Lease:
-    """Takes what a function says while it runs."""
+    """Receives the progress and checkpoints of one attempt."""
 
-    def __init__(self, task: Task, ledger: Ledger) -> None:
+    def __init__(self, task: Task, ledger: Ledger, stop: _StopEvent) -> None:
         self.task = task
         self.ledger = ledger
+        self.stop = stop
+        self.attempt = task.run, task.attempt
 
     def progress(self, fraction: float, note: str | None) -> None:
         self.task.progress = {"fraction": round(min(max(float(fraction), 0), 1), 3), "note": note, "at": rfc3339(self.ledger.now)}
 
     def keep(self, checkpoint: typing.Any) -> None:
-        self.task.checkpoint = json.dumps(checkpoint)
+        self.save(checkpoint)
 
     def save(self, checkpoint: typing.Any) -> bool:
-        self.keep(checkpoint)
-        return self.task.is_open
+        """Like a node, rejects the checkpoint of an attempt that has ended, timed out or been cancelled."""
+        task = self.task
+        is_valid = task.status == "processing" and (task.run, task.attempt) == self.attempt and not self.stop.is_set()
+        if is_valid:
+            task.checkpoint = json.dumps(checkpoint)
+        return is_valid
 
 
-class _Rest(threading.Event):
-    """Says that an attempt is over. Waiting for that takes no time, though it uses up the time of the attempt."""
+class _StopEvent(threading.Event):
+    """Set when the attempt must stop. Waiting for it returns immediately, but counts against the attempt's timeout."""
 
-    def __init__(self, seconds: float) -> None:
+    context: apus.Context
+
+    def __init__(self, timeout: float) -> None:
         super().__init__()
-        self.left = seconds
-        self.reasons: list[str] = []
+        self.seconds_left = timeout
 
     def wait(self, timeout: float | None = None) -> bool:
-        self.left -= self.left if timeout is None else timeout
-        if self.left <= 0 and not self.is_set():
-            self.reasons.append("timeout")
-            self.set()
+        seconds = self.seconds_left if timeout is None else timeout
+        self.seconds_left -= seconds
+        object.__setattr__(self.context, "deadline", self.context.deadline - seconds)
+        if self.seconds_left <= 0 and not self.is_set():
+            self.context._end("timeout")
         return self.is_set()
+
+
+@dataclasses.dataclass
+class Attempt:
+    """One call of a task function, for one task or for all tasks of a chunk."""
+
+    tasks: list[Task]
+    definition: apus.Definition
+    registry: apus.Registry
+    #: The task as a worker receives it. For a chunk, the payload is a list.
+    leased: JSON
+    context: apus.Context
+    result: typing.Any = None
+    error: BaseException | None = None
+
+    def call(self) -> typing.Any:
+        return run_attempt(self.definition, self.leased, self.context)
+
+    @contextlib.contextmanager
+    def capturing_errors(self) -> collections.abc.Iterator[None]:
+        """Lets through what is meant for the test and not for the task, such as Ctrl-C and `pytest.fail`."""
+        token = _enclosing_tasks.set(_enclosing_tasks.get() | {task.id for task in self.tasks})
+        try:
+            yield
+        except BaseException as error:
+            if not _ends_attempt(error):
+                raise
+            self.error = error
+        finally:
+            _enclosing_tasks.reset(token)
+
+    def outcomes(self) -> list[Outcome]:
+        results = [self.error] * len(self.tasks) if self.error is not None else self.result if self.definition.chunk else [self.result]
+        # Only a chunk function reports a failure by returning an exception.
+        can_fail = self.error is not None or self.definition.chunk
+        return [Outcome.raised(task.id, result, self.definition.final) if can_fail and isinstance(result, BaseException)
+                else Outcome.returned("", result) for task, result in zip(self.tasks, results)]
+
+
+def _ends_attempt(error: BaseException) -> bool:
+    members = getattr(error, "exceptions", None)
+    if isinstance(members, tuple):
+        return all(_ends_attempt(member) for member in members if isinstance(member, BaseException))
+    return isinstance(error, (Exception, SystemExit, asyncio.CancelledError, apus.Later, apus.Stopped)) and not isinstance(error, NotInMemory)
 
 
 class Runner:
@@ -79,14 +137,60 @@ class Runner:
         self.ledger = ledger
         self.client = client
         self.failures: list[Failure] = []
-        #: Attempts that run, by the ids of their tasks, and in which threads.
+        #: The running attempts, and the threads that started them, by task id.
         self.contexts: dict[str, apus.Context] = {}
         self._threads: dict[str, int] = {}
+        #: By task id, the number of coroutines in its attempt that are waiting for a result.
+        self._waiting: collections.Counter[str] = collections.Counter()
         self._lifespans = contextlib.ExitStack()
-        self._loops: dict[int, typing.Any] = {}
+        #: By `id(registry)`: the background loops on which `run` executes async functions.
+        self._loops: dict[int, HandlerLoops] = {}
+        self._loop_lifespans: dict[tuple[int, asyncio.AbstractEventLoop], LoopLifespan] = {}
 
     def run(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> None:
-        """An attempt that has begun: of a task, or of all those of a chunk. And what comes of it."""
+        """Runs an attempt that the ledger has started, and records its outcome."""
+        with self._attempt(tasks, definition, registry) as attempt, attempt.capturing_errors():
+            attempt.result = attempt.call()
+            if inspect.isawaitable(attempt.result):
+                running = Running(attempt.context, ThreadDesk("", 1), over_at=attempt.context.deadline)
+                attempt.result = self._loops[id(registry)].run(attempt.result, running)
+
+    async def arun(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> None:
+        """Like `run`, but awaits an async function on the running loop."""
+        with self._attempt(tasks, definition, registry) as attempt:
+            # A separate asyncio task distinguishes a `CancelledError` of the function from a cancellation of the caller.
+            call = asyncio.ensure_future(self._call_on_loop(attempt))
+            try:
+                await asyncio.wait([call])
+            except asyncio.CancelledError:
+                attempt.context._end("shutdown")
+                call.cancel()
+                await asyncio.wait([call])
+                raise
+            call.result()
+
+    async def _call_on_loop(self, attempt: Attempt) -> None:
+        if attempt.definition.is_async:
+            await self._enter_async_lifespans(attempt.registry)
+        with attempt.capturing_errors():
+            # A plain function stays in the test's thread, to which a database connection may be bound. Other loops must not be blocked.
+            is_inline = attempt.definition.is_async or threading.current_thread() is threading.main_thread()
+            attempt.result = attempt.call() if is_inline else await asyncio.to_thread(attempt.call)
+            if inspect.isawaitable(attempt.result):
+                await self._enter_async_lifespans(attempt.registry)
+                attempt.result = await attempt.result
+
+    async def _enter_async_lifespans(self, registry: apus.Registry) -> None:
+        key = id(registry), asyncio.get_running_loop()
+        # A background loop has entered the hooks by itself.
+        if any(background.loop is key[1] for background in self._loops[id(registry)].all):
+            return
+        if key not in self._loop_lifespans:
+            self._loop_lifespans[key] = LoopLifespan(registry._lifespan)
+        await self._loop_lifespans[key].wait_until_entered()
+
+    @contextlib.contextmanager
+    def _attempt(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> collections.abc.Iterator[Attempt]:
         if id(registry) not in self._loops:
             self._lifespans.enter_context(registry._lifespan.enter())
             self._loops[id(registry)] = HandlerLoops(registry._lifespan)
@@ -94,66 +198,72 @@ class Runner:
         contexts = [self._context(each, task) for each, task in zip(leased, tasks)]
         self.contexts |= {task.id: context for task, context in zip(tasks, contexts)}
         self._threads |= {task.id: threading.get_ident() for task in tasks}
-        whole, context = leased[0], contexts[0]
+        attempt = Attempt(tasks, definition, registry, leased[0], contexts[0])
         if definition.chunk:
             payloads = [each["payload"] for each in leased]
-            whole = whole | {"id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "payload": payloads}
-            context = self._context(whole, None)
+            attempt.leased = leased[0] | {"id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "payload": payloads}
+            attempt.context = self._context(attempt.leased, None)
         try:
-            ends = self._ends(definition, whole, context, self._loops[id(registry)])
+            yield attempt
+        except asyncio.CancelledError:
+            # The test has stopped waiting. As when a worker shuts down, the task can run again and uses no retry.
+            attempt.error = apus.Stopped("shutdown")
+            self._record(attempt)
+            raise
+        else:
+            self._record(attempt)
         finally:
-            for task in tasks:
-                del self.contexts[task.id]
-        for task, end in zip(tasks, ends):
-            self._take(task, end, definition, context)
-
-    def runs_elsewhere(self, task: Task) -> bool:
-        return task.status == "processing" and self._threads.get(task.id) != threading.get_ident()
+            for task, context in zip(tasks, contexts):
+                # Another thread may already have started the next attempt.
+                if self.contexts.get(task.id) is context:
+                    del self.contexts[task.id]
 
     def _context(self, leased: JSON, task: Task | None) -> apus.Context:
-        rest = _Rest(leased["timeout"])
-        return apus.Context._of(
-            leased, _lease=typing.cast(typing.Any, _Lease(task, self.ledger) if task else None),
-            _client=self.client, _stop=rest, _reason=rest.reasons)
+        stop = _StopEvent(leased["timeout"])
+        stop.context = apus.Context._of(
+            leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000)
+        return stop.context
 
-    @staticmethod
-    def _ends(definition: apus.Definition, leased: JSON, context: apus.Context, loops: typing.Any) -> collections.abc.Iterable[typing.Any]:
-        """What became of each task: its result, or an exception."""
+    def _record(self, attempt: Attempt) -> None:
+        for task, encoded in zip(attempt.tasks, attempt.outcomes()):
+            text = encoded.end.decode()
+            outcome = json.loads(f"{{{text}}}")
+            if attempt.context.stopped == "timeout":
+                message = f"the attempt took longer than its {task.spec.timeout / 1000} s"
+                outcome = {"error": {"type": "timeout", "message": message, "retryable": True}}
+            if error := outcome.get("error"):
+                self.failures.append(Failure(task.spec.task_type, task.attempt, error["type"], error["message"], task.id))
+            with self.ledger.news:
+                self.ledger.news.notify_all()
+                self.ledger.take(task, outcome, text.partition(":")[2] if "result" in outcome else None)
+
+    def runs_in_another_thread(self, task: Task) -> bool:
+        return task.status == "processing" and self._threads.get(task.id) != threading.get_ident()
+
+    @contextlib.contextmanager
+    def waiting(self) -> collections.abc.Iterator[None]:
+        """Marks the enclosing attempts as waiting for a result."""
+        enclosing = _enclosing_tasks.get()
+        self._waiting.update(enclosing)
         try:
-            result = run_attempt(definition, leased, context)
-            if inspect.isawaitable(result):
-                result = loops.wait(result)
-            return typing.cast(list[typing.Any], result) if definition.chunk else [_Returned(result)]
-        except NotInMemory:
-            raise
-        except (Exception, SystemExit, asyncio.CancelledError, apus.Later) as error:  # noqa: BLE001  Whatever a function does, its task has an end.
-            # All else is not meant for it, such as Ctrl-C, and `pytest.fail` in a function that a test has put there.
-            return [error] * len(leased["payload"]) if definition.chunk else [error]
+            yield
+        finally:
+            self._waiting.subtract(enclosing)
 
-    def _take(self, task: Task, end: typing.Any, definition: apus.Definition, context: apus.Context) -> None:
-        if isinstance(end, BaseException):
-            told = Outcome.raised(task.id, end, definition.final)
-        else:
-            told = Outcome.returned("", end.value if isinstance(end, _Returned) else end)
-        text = told.member.decode()
-        outcome = json.loads(f"{{{text}}}")
-        if context.stopped == "timeout":
-            message = f"the attempt took longer than its {task.spec.timeout / 1000} s"
-            outcome = {"error": {"type": "timeout", "message": message, "retryable": True}}
-        if error := outcome.get("error"):
-            self.failures.append(Failure(task.spec.task_type, task.attempt, error["type"], error["message"], task.id))
-        with self.ledger.news:
-            self.ledger.news.notify_all()
-            self.ledger.take(task, outcome, text.partition(":")[2] if "result" in outcome else None)
+    def may_progress(self, task: Task) -> bool:
+        """Whether an attempt that another coroutine or thread has started may still end or unblock the task."""
+        if task.status == "processing":
+            return task.id not in _enclosing_tasks.get()
+        return task.is_open and any(not self._waiting[id] for id in list(self.contexts))
+
+    async def aclose_lifespans(self) -> None:
+        for lifespan in reversed(self._loop_lifespans.values()):
+            if lifespan.loop is asyncio.get_running_loop():
+                await lifespan.aclose()
 
     def close(self) -> None:
-        for loops in self._loops.values():
-            loops.close(5)
-        self._lifespans.close()
-
-
-@dataclasses.dataclass(frozen=True)
-class _Returned:
-    """An exception that is returned is a result, which is no JSON."""
-
-    value: typing.Any
+        with self._lifespans:
+            for lifespan in reversed(self._loop_lifespans.values()):
+                lifespan.close()
+            for loops in self._loops.values():
+                loops.end(5)

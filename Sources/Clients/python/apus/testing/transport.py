@@ -1,8 +1,7 @@
-"""Has the requests of this process answered in memory, where they would leave it."""
+"""Redirects the requests of this process to the in-memory cluster."""
 
 from __future__ import annotations
 
-import asyncio
 import collections.abc
 import os
 import threading
@@ -13,12 +12,14 @@ import unittest.mock
 from apus import batches, operations, workflows
 from apus.transport import blocking, nodes, streams
 
-Answer = collections.abc.Callable[[str, str, "bytes | None", str], tuple[int, bytes]]
+#: Both take the method, path, body and content type, and return the status and body.
+Responder = collections.abc.Callable[[str, str, "bytes | None", str], tuple[int, bytes]]
+AsyncResponder = collections.abc.Callable[[str, str, "bytes | None", str], collections.abc.Awaitable[tuple[int, bytes]]]
 URL = "http://memory.invalid"
 
 
 class _Clock:
-    """Stands in for `time` in the library: who waits for a cluster in memory has waited at once. Other threads see the real one."""
+    """Replaces `time` in the clients. A wait returns immediately and moves this clock, but only for the thread that waits."""
 
     def __init__(self) -> None:
         self._waited = threading.local()
@@ -34,21 +35,21 @@ class _Clock:
 
 
 class Transport:
-    """Both kinds of clients, whatever nodes they were made for; and APUS_URL is there."""
+    """Patches the blocking and the async client, whatever their addresses, and sets APUS_URL if it is missing."""
 
-    def __init__(self, answer: Answer) -> None:
+    def __init__(self, respond: Responder, respond_async: AsyncResponder) -> None:
         clock = _Clock()
         once_there = blocking.Transport.request_once
 
         def is_of_worker(nodes: typing.Any, path: str) -> bool:
-            """One that is at work in this process has a real node."""
+            """A worker that runs in this process keeps talking to its real node."""
             return path.startswith("/api/leases") and nodes.addresses[0].host not in URL
 
         def read(nodes: typing.Any, path: str, answered: tuple[int, bytes], required: dict[str, type] | None) -> typing.Any:
             status, text = answered
             _, _, wait = path.partition("?wait=")
             if wait and status < 300:
-                # Nothing more can happen meanwhile. A client that waits on finds at the next look that its time is over.
+                # Nothing can change during the wait, so a polling client reaches its timeout without delay.
                 clock.wait(float(wait))
             return nodes.read(nodes.current, status, "1" if status == 503 else None, text, required)
 
@@ -58,17 +59,13 @@ class Transport:
         ) -> typing.Any:
             if is_of_worker(nodes, path):
                 return once_there(nodes, method, path, body, timeout, required=required, headers=headers)
-            return read(nodes, path, answer(method, path, body, (headers or {}).get("Content-Type", "")), required)
+            return read(nodes, path, respond(method, path, body, (headers or {}).get("Content-Type", "")), required)
 
         async def once_async(
             nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
-            request = method, path, body, (headers or {}).get("Content-Type", "")
-            if threading.current_thread() is threading.main_thread():
-                return read(nodes, path, answer(*request), required)
-            # A function on the loop of all others must not hold it up while it waits for one of them.
-            return read(nodes, path, await asyncio.to_thread(answer, *request), required)
+            return read(nodes, path, await respond_async(method, path, body, (headers or {}).get("Content-Type", "")), required)
 
         reason_there = operations.Operations._reason
 

@@ -1,0 +1,200 @@
+"""The in-memory cluster in async tests: tasks and lifespans run on the test's event loop."""
+
+import asyncio
+import contextlib
+import math
+import time
+
+import pytest
+from conftest import free_port
+from test_testing_both import Cluster, apus
+
+
+@pytest.fixture
+def worker():
+    return apus.Worker("http://127.0.0.1:1")
+
+
+@contextlib.asynccontextmanager
+async def echo_connection():
+    async def echo(reader, writer):
+        while line := await reader.readline():
+            await asyncio.sleep(0.001)
+            writer.write(line)
+        writer.close()
+
+    async with await asyncio.start_server(echo, "127.0.0.1", port := free_port()):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        try:
+            yield reader, writer
+        finally:
+            writer.close()
+
+
+@pytest.mark.parametrize("how", ["aresult", "client", "wait", "arun", "aadvance"])
+@pytest.mark.parametrize("in_thread", [False, True])
+def test_a_task_uses_a_stream_of_the_test(worker, how, in_thread):
+    async def main():
+        async with echo_connection() as (reader, writer), Cluster(worker) as cluster:
+            @worker.task(max_retries=0)
+            async def ask(text: str) -> str:
+                writer.write(f"{text}\n".encode())
+                return (await reader.readline()).decode()
+
+            client = apus.AsyncClient()
+            handle = await ask.with_options(delay=60 if how == "aadvance" else 0).asubmit("hello")
+            await {
+                "aresult": handle.aresult, "client": lambda: client.result(handle.id), "wait": lambda: client.task(handle.id, wait=1),
+                "arun": cluster.arun, "aadvance": lambda: cluster.aadvance(minutes=1)}[how]()
+            assert (cluster.failures, cluster.tasks[0]["result"]) == ([], "hello\n")
+
+    asyncio.run(asyncio.to_thread(asyncio.run, main()) if in_thread else main())
+
+
+def test_a_task_shares_an_sqlalchemy_engine_with_the_test(worker, tmp_path):
+    pytest.importorskip("aiosqlite")
+    sqlalchemy, extension = pytest.importorskip("sqlalchemy"), pytest.importorskip("sqlalchemy.ext.asyncio")
+
+    async def main():
+        engine = extension.create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/shop.db", pool_size=1, max_overflow=0, pool_timeout=5)
+
+        async def execute(statement):
+            async with engine.begin() as connection:
+                result = await connection.execute(sqlalchemy.text(statement))
+                return result.scalar() if result.returns_rows else None
+
+        @worker.task(max_retries=0)
+        async def insert(number: int) -> None:
+            await asyncio.gather(*(execute(f"INSERT INTO orders VALUES ({number})") for _ in range(2)))
+
+        try:
+            # Waiting for the only connection binds the pool's queue to this loop.
+            await asyncio.gather(execute("CREATE TABLE orders (number)"), execute("SELECT 1"))
+            await asyncio.gather(*[(await insert.asubmit(number)).aresult() for number in range(3)])
+            assert await execute("SELECT sum(number) FROM orders") == 6
+        finally:
+            await engine.dispose()
+
+    with Cluster(worker):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize("style", ["async with", "with inside", "with outside", "idle loop"])
+def test_an_async_lifespan_is_entered_once_and_exits_on_the_same_loop(worker, style):
+    events = []
+
+    @worker.lifespan
+    async def pool():
+        await asyncio.sleep(0.001)
+        events.append(("enter", asyncio.get_running_loop()))
+        yield
+        await asyncio.sleep(0.001)
+        events.append(("exit", asyncio.get_running_loop()))
+
+    @worker.task
+    async def use() -> None:
+        events.append(("task", asyncio.get_running_loop()))
+
+    async def body():
+        events.append(("test", asyncio.get_running_loop()))
+        await asyncio.gather(*[(await use.asubmit()).aresult() for _ in range(2)])
+
+    async def main():
+        for _ in range(2):
+            async with contextlib.AsyncExitStack() as stack:
+                await stack.enter_async_context(Cluster(worker)) if style == "async with" else stack.enter_context(Cluster(worker))
+                await body()
+
+    if style == "idle loop":
+        with contextlib.closing(asyncio.new_event_loop()) as loop, Cluster(worker):
+            loop.run_until_complete(body())
+    elif style == "with outside":
+        with Cluster(worker):
+            asyncio.run(body())
+    else:
+        asyncio.run(main())
+    names = [name for name, _ in events if name != "test"]
+    assert names == ["enter", "task", "task", "exit"] * (2 if style in ("async with", "with inside") else 1)
+    assert len({loop for _, loop in events}) == 1
+
+
+def test_a_lifespan_that_fails_raises_in_the_test(worker):
+    @worker.lifespan
+    async def pool():
+        raise ConnectionError("no database")
+        yield
+
+    @worker.task
+    async def use() -> None:
+        pass
+
+    with Cluster(worker), pytest.raises(ConnectionError, match="no database"):
+        asyncio.run(use.submit().aresult())
+
+
+def test_concurrent_waits_see_tasks_that_another_coroutine_runs(worker):
+    @worker.task
+    async def double(number: int) -> int:
+        await asyncio.sleep(0.01)
+        return 2 * number
+
+    @worker.task
+    def nested(number: int) -> int:
+        return double.submit(number).result()
+
+    @worker.task
+    async def wait_in_vain() -> None:
+        with pytest.raises(TimeoutError):
+            await (await double.with_options(delay=60).asubmit(0)).aresult()
+
+    async def main():
+        first = await double.asubmit(1)
+        second = await double.with_options(depends_on=[first]).asubmit(2)
+        assert await asyncio.gather(first.aresult(), first.aresult(), second.aresult()) == [2, 2, 4]
+        assert await asyncio.gather(nested.submit(3).aresult(), *(wait_in_vain.submit().aresult() for _ in range(2))) == [6, None, None]
+
+    with Cluster(worker):
+        asyncio.run(asyncio.wait_for(main(), 30))
+
+
+def test_a_cancelled_wait_releases_the_task(worker):
+    async def main():
+        started = asyncio.Event()
+
+        @worker.task(max_retries=0)
+        async def hang_once() -> int:
+            if not started.is_set():
+                started.set()
+                await asyncio.Event().wait()
+            return 7
+
+        handle = await hang_once.asubmit()
+        waiting = asyncio.ensure_future(handle.aresult())
+        await started.wait()
+        waiting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await waiting
+        assert (handle.status(), await handle.aresult()) == ("pending", 7)
+
+    with Cluster(worker):
+        asyncio.run(main())
+
+
+def test_the_deadline_is_the_timeout_ahead_in_each_task_and_sleep_uses_it_up(worker):
+    @worker.task(timeout=3000)
+    def left() -> list[int]:
+        before = [apus.current.deadline - time.monotonic(), apus.current.seconds_left]
+        apus.current.sleep(1000)
+        return [math.ceil(seconds / 1000) for seconds in (*before, apus.current.seconds_left)]
+
+    with Cluster(worker):
+        assert [left.submit().result() for _ in range(4)] == [[3, 3, 2]] * 4
+    assert apus.current.seconds_left == math.inf
+
+
+def test_a_workflow_says_how_many_steps_it_waits_for():
+    with Cluster():
+        flow = apus.Workflow()
+        flow.approval("boss", after=flow.add("echo"))
+        with pytest.raises(TimeoutError, match="it waits for 1 of its 2 steps"):
+            apus.TaskHandle(flow.submit().id).wait(1)
