@@ -1,23 +1,25 @@
-"""A cluster for tests: in memory, and its time stands still unless the test moves it.
+"""An in-memory cluster for tests, whose clock moves only when the test moves it.
 
-    def test_an_order(apus_cluster):                # A fixture of pytest. Elsewhere: `with apus.testing.Cluster() as cluster:`
-        place_order(7)                              # The code under test. It submits as it always does.
+    def test_an_order(apus_cluster):                # A pytest fixture. Elsewhere: `with apus.testing.Cluster() as cluster:`
+        place_order(7)                              # The code under test submits tasks as usual.
         assert apus_cluster.submitted("charge") == [{"order": 7}]
-        apus_cluster.run()                          # All that is due, and what comes of it.
-        apus_cluster.advance(minutes=5)             # Retries, delays, schedules.
+        apus_cluster.run()                          # Runs the due tasks, and those that they submit.
+        apus_cluster.advance(minutes=5)             # Retries, delays, sleeps and schedules.
         assert not apus_cluster.failures
 
-Payloads and results pass through JSON, and handlers run as a worker runs them, one at a time, in the thread of the test. Whoever waits for a
-result has all run that is due. Bad requests are refused as a node refuses them. What only a node can do raises `NotInMemory`: callbacks,
-backups, the state of a cluster, and types of tasks that ask others. For these and for tasks that other programs serve, a test says what they return:
+Payloads and results pass through JSON, and functions run as in a worker, but one at a time and in the test's thread. Waiting for a result
+runs all due tasks. In async tests, `arun`, `aadvance` and async waits run async functions on the test's event loop.
+
+Invalid requests are rejected as a node rejects them. Features that need a real node raise `NotInMemory`: callbacks, backups, the cluster's
+state, and task types that contact other services. A test provides a replacement for such types, and for those that other programs serve:
 
     @apus_cluster.task("http")
-    def answer(payload):
+    def respond(payload):
         return {"status": 200}
 
-No task takes time, so limits of rate and of concurrency hold nothing up.
+Tasks take no time, so rate and concurrency limits have no effect.
 
-The fixture `apus_node` is a real node, and a worker in this process: see `Node`.
+The fixture `apus_node` starts a real node, and a worker in this process: see `Node`.
 """
 
 from .cluster import Cluster

@@ -1,4 +1,4 @@
-"""Types of tasks that each node runs by itself, as far as they ask nobody else. A test says what the others return."""
+"""The built-in task types that need no external service. A test provides replacements for the others."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import typing
 
 import apus
 
-from .mending import mend
 from .problems import JSON, Problem
 from .records import NESTED
 from .routes import Routes
+from .workflow_retries import retry_workflow
 
 _LONGEST_SLEEP = 86_400
 _STEPS, _PARENTS = 1000, 100
-#: Adds tasks to a workflow, and returns the ids of all of its steps by their refs.
+#: Adds tasks to a workflow, and returns the ids of all its steps by ref.
 Add = collections.abc.Callable[[list[JSON]], JSON]
 
 
@@ -33,7 +33,7 @@ def _members(payload: typing.Any, *known: str) -> JSON:
 
 
 def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None], routes: Routes) -> apus.Registry:
-    """`workflow_of`: what a task is called in its workflow, and how that is extended; None: it has none."""
+    """`workflow_of` returns a task's ref and a function that extends its workflow, or None if it is in no workflow."""
     made = apus.Registry()
 
     @made.task("echo")
@@ -87,7 +87,7 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
 
 
 def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
-    # As it came: no codec has read it.
+    # The raw payload, which no codec has decoded.
     payload = routes.ledger.tasks[context.id].spec.payload
     if not context.awaited:
         earlier = routes.workflows.nested.get((context.id, payload))
@@ -95,7 +95,7 @@ def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
             if not earlier:
                 earlier = routes.workflows.nested[context.id, payload] = routes.workflows.all[routes.POST_workflows({}, json.loads(payload))[1]["id"]]
             elif earlier.status in ("failed", "cancelled"):
-                mend(routes.ledger, earlier, {}, is_nested=True)
+                retry_workflow(routes.ledger, earlier, {}, is_nested=True)
                 routes.workflows.advance(earlier)
         except Problem as problem:
             raise apus.Failure(f"{problem}", type="workflow_refused", retryable=problem.status != 422) from None

@@ -169,8 +169,8 @@ class Cluster:
             return response
         # No lock is held while functions run, because they send requests too, also from other threads.
         self.run()
-        with self._ledger.news:
-            self._ledger.news.wait_for(lambda: not self._runner.runs_in_another_thread(awaited), _WAIT_TIMEOUT_SECONDS)
+        with self._ledger.attempt_ended:
+            self._ledger.attempt_ended.wait_for(lambda: not self._runner.runs_in_another_thread(awaited), _WAIT_TIMEOUT_SECONDS)
         return self._response_after_wait(method, response, awaited)
 
     async def _respond_async(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
@@ -190,7 +190,7 @@ class Cluster:
         with self._ledger.lock:
             self._declare()
             self._routes.awaited = None
-            return self._routes.answer(method, path, body, content_type), self._routes.awaited
+            return self._routes.respond(method, path, body, content_type), self._routes.awaited
 
     def _response_after_wait(self, method: str, immediate: tuple[int, bytes], task: Task) -> tuple[int, bytes]:
         with self._ledger.lock:
@@ -218,7 +218,7 @@ class Cluster:
         found = next((registry for registry in registries if name in registry.handlers), None)
         if found:
             return found
-        self._ledger.follow(task)
+        self._ledger.schedule(task)
         raise NotInMemory(f"function for {name!r} (say what it returns, by @apus_cluster.task({name!r}))")
 
     def _workflow_of(self, id: str) -> tuple[str, builtin_types.Add] | None:

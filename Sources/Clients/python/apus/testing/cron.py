@@ -1,4 +1,4 @@
-"""Cron expressions as nodes read them, in time zones with changes of the clock."""
+"""Parses and evaluates cron expressions as a node does, including daylight saving time."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import re
 import zoneinfo
 
 _DAY = 86_400
-#: What does not come to pass in so many days never does.
+#: An expression that does not fire within this period never fires.
 _HORIZON = 41 * 366 * _DAY
 _BYTES = 256
 _NICKNAMES = {
@@ -63,12 +63,12 @@ def _values(whole: str, field: tuple[str, int, int, list[str]]) -> set[int]:
         else:
             raise fault(f'"{item}" is no range')
         found.update(range(first, until + 1, step))
-    # Sunday has two numbers.
+    # Sunday is both 0 and 7.
     return {number % 7 for number in found} if name == "weekday" else found
 
 
 class Cron:
-    """When an expression fires. Raises `ValueError` with the sentence of a node."""
+    """The firing times of an expression. An invalid one raises `ValueError` with a node's message."""
 
     def __init__(self, text: str, zone: str = "UTC") -> None:
         if len(text.encode()) > _BYTES:
@@ -82,7 +82,7 @@ class Cron:
                 f'"{text}" has {len(words)}')
         words = ["0", *words][-6:]
         self.seconds, self.minutes, self.hours, self.days, self.months, self.weekdays = map(_values, words, _FIELDS)
-        #: The hour or the minute begins with `*`: it counts time rather than naming it.
+        #: The hour or minute starts with `*`, so the expression follows elapsed time and ignores clock changes.
         self.counts_time = words[1][0] in "*?" or words[2][0] in "*?"
         self.is_either_day_enough = words[3][0] not in "*?" and words[5][0] not in "*?"
         self.zone: datetime.tzinfo = datetime.timezone.utc if zone in ("UTC", "Etc/UTC") else zoneinfo.ZoneInfo(zone)
@@ -91,7 +91,7 @@ class Cron:
 
     @functools.cached_property
     def _times(self) -> list[int]:
-        """Of each day that fits, in seconds."""
+        """The firing times within a matching day, in seconds after midnight."""
         return [hour * 3600 + minute * 60 + second
                 for hour in sorted(self.hours) for minute in sorted(self.minutes) for second in sorted(self.seconds)]
 
@@ -101,7 +101,7 @@ class Cron:
         return date.month in self.months and (any(fits) if self.is_either_day_enough else all(fits))
 
     def _first(self, local: int, limit: int) -> int | None:
-        """The first time of the wall clock that fits, in seconds since 1970 of the same clock, in `local ..< limit`."""
+        """The first matching time from `local` up to but excluding `limit`, all in local seconds since 1970."""
         for day in range(local // _DAY, (limit - 1) // _DAY + 1):
             place = bisect.bisect_left(self._times, local - day * _DAY) if self._fits(day) else len(self._times)
             if place < len(self._times):
@@ -114,7 +114,7 @@ class Cron:
         return int(offset.total_seconds()) if offset else 0
 
     def _change(self, start: int, end: int) -> int | None:
-        """The first second after `start`, and not after `end`, from which on the offset is another one."""
+        """The first change of the UTC offset after `start` and no later than `end`."""
         before = self._offset(start)
         day = next((day for day in range(start, end, _DAY) if self._offset(min(day + _DAY, end)) != before), None)
         if day is None:
@@ -126,7 +126,7 @@ class Cron:
         return high
 
     def after(self, milliseconds: int) -> int | None:
-        """The first firing after a time."""
+        """The first firing after the given time."""
         start = milliseconds // 1000 + 1
         change = self._change(start - _DAY, start)
         horizon = start + _HORIZON
@@ -135,7 +135,7 @@ class Cron:
             local = start + offset
             if change is not None and not self.counts_time:
                 before = change + self._offset(change - 1)
-                # What the clock has skipped fires now, and what it repeats has fired.
+                # A time that the clock change skipped fires now, and a repeated time does not fire again.
                 if start == change and before < local and self._first(before, local) is not None:
                     return start * 1000
                 local = max(local, before) if before > change + offset else local
@@ -153,5 +153,5 @@ def cron(text: str, zone: str) -> Cron:
 
 
 def interval(milliseconds: int, since: int) -> collections.abc.Callable[[int], int]:
-    """Firings each so many milliseconds after a time."""
+    """Returns a function like `Cron.after` for a fixed interval that starts at `since`."""
     return lambda now: since + ((now - since) // milliseconds + 1) * milliseconds

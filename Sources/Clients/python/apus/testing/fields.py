@@ -1,4 +1,4 @@
-"""Reads the fields of requests as a node does: a client is told of all that is wrong at once, in the same words."""
+"""Validates request fields as a node does: all errors are reported together, with the same messages."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def shown(value: float) -> str:
 
 
 def instant(text: str) -> int | None:
-    """Milliseconds since 1970 of a time of RFC 3339."""
+    """Converts an RFC 3339 time to Unix milliseconds."""
     found = _RFC3339.fullmatch(text)
     if not found:
         return None
@@ -60,7 +60,7 @@ def rfc3339(milliseconds: int) -> str:
 
 
 class Reader:
-    """A field whose value is wrong, or null, reads as None."""
+    """Collects validation errors. An invalid or null field reads as None."""
 
     def __init__(self) -> None:
         self.errors: list[JSON] = []
@@ -74,7 +74,7 @@ class Reader:
 
     def members(self, value: JSON, names: collections.abc.Collection[str], place: str = "") -> collections.abc.Iterator[
             tuple[str, typing.Any, str]]:
-        """Name, value and place of each member that may be there; the others are reported."""
+        """The name, value and JSON pointer of each allowed member. Other members are reported as errors."""
         for name, member in value.items():
             inner = place + pointer(name)
             if name in names:
@@ -83,7 +83,7 @@ class Reader:
                 self.report(inner, f"unknown field {quoted(name)}" + hint(name, names))
 
     def a(self, expected: typing.Any, value: typing.Any, place: str, text: str, *, or_null: bool = True) -> bool:
-        """Whether a value is of a type. If it is not it is reported, unless it is null and may be."""
+        """Whether the value has the expected type. A mismatch is reported, unless it is an allowed null."""
         fits = isinstance(value, expected) and (expected is bool or not isinstance(value, bool))
         if not fits and (value is not None or not or_null):
             self.report(place, f"must be {text}, got {kind(value)}")
@@ -104,7 +104,7 @@ class Reader:
         return None
 
     def text(self, value: typing.Any, place: str, limit: int) -> str | None:
-        """Of 1 to `limit` bytes."""
+        """A string of 1 to `limit` bytes."""
         text = self.string(value, place)
         if text is None or 1 <= len(text.encode()) <= limit:
             return text
@@ -153,7 +153,7 @@ class Reader:
         return None
 
     def seconds(self, value: typing.Any, place: str, limit: int, *, allows_zero: bool = True) -> int | None:
-        """As milliseconds."""
+        """Returns milliseconds."""
         if not self.a((int, float), value, place, "a number of seconds"):
             return None
         if (0 if allows_zero else 0.001) <= value <= limit:
@@ -162,7 +162,7 @@ class Reader:
         return None
 
     def time(self, value: typing.Any, place: str) -> int | None:
-        """As milliseconds since 1970."""
+        """Returns Unix milliseconds."""
         expected = 'a date and time of RFC 3339, such as "2030-01-31T23:59:59Z"'
         text = self.string(value, place, expected)
         if text is None:
@@ -195,13 +195,13 @@ class Reader:
 
 class RetryPolicy(typing.NamedTuple):
     backoff: str = "exponential"
-    #: Milliseconds, as `max`.
+    #: In milliseconds, like `max`.
     base: int = 1000
     max: int = 3_600_000
     jitter: float = 0.2
 
-    def rest(self, retry: int) -> int:
-        """Milliseconds before a retry; 1 is the first. Without the jitter: the same test has the same times."""
+    def delay(self, retry: int) -> int:
+        """Milliseconds before a retry, counting from 1. There is no jitter, so that tests are deterministic."""
         rest = {"exponential": self.base << min(retry - 1, 32), "linear": self.base * retry, "fixed": self.base, "none": 0}[self.backoff]
         return min(rest, self.max)
 

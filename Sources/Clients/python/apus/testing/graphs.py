@@ -1,4 +1,4 @@
-"""Reads submitted workflows."""
+"""Parses submitted workflows."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MEMBERS = (
     "name", "tasks", "chain", "gather", "on_task_failure", "on_success", "on_failure", "always", "idempotency_key", "idempotency_window",
     "callback_url", "more")
 OCCASIONS = ("on_success", "on_failure", "always")
-#: What tasks of workflows have, and others have not, or otherwise.
+#: Fields that only workflow steps have, or that mean something else for them.
 _OWN = ("ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group", "wait_at_most")
 
 
@@ -30,20 +30,20 @@ class Step:
     ref: str
     spec: Spec
     place: str
-    #: Refs, or ids of tasks that exist.
+    #: Refs, or ids of existing tasks.
     needs: list[str] = dataclasses.field(default_factory=list)
     policy: str | None = None
     gather: typing.Any = None
     compensation: Spec | None = None
     group: str | None = None
     after_group: str | None = None
-    patience: int | None = None
-    #: Places of those among the steps that it waits for; ids of others are in `spec.depends_on`.
+    wait_timeout: int | None = None
+    #: The indexes of the steps that it depends on. Tasks outside this request are in `spec.depends_on`.
     parents: list[int] = dataclasses.field(default_factory=list)
 
 
 class Graph:
-    """A workflow, or more tasks for one that exists. Raises `Problem` with all that is wrong with it."""
+    """A new workflow, or additional tasks for an existing one. Raises `Problem` with all validation errors."""
 
     def __init__(
         self, body: typing.Any, now: int, defaults: Defaults, known: dict[str, str] | None = None, *, is_message: bool = False,
@@ -57,12 +57,12 @@ class Graph:
         self.key: str | None = None
         self.window: int | None = None
         self.on_task_failure = "stop"
-        #: More parts follow; this one is the last.
+        #: Whether more parts follow, and whether this is the last part.
         self.has_more = self.is_last = False
         self.added_by: str | None = None
         self.callbacks: dict[str, Spec] = {}
         self.steps: list[Step] = []
-        self.meaning = written(body)
+        self.fingerprint = written(body)
         last: Step | None = None
         if isinstance(body, dict):
             given = {name: value for name, value in body.items() if value is not None}
@@ -103,7 +103,7 @@ class Graph:
         elif name == "callback_url":
             raise NotInMemory("callback_url")
         elif name in OCCASIONS:
-            if reader.a(dict, value, place, "an object") and (errand := self._errand(value, place)):
+            if reader.a(dict, value, place, "an object") and (errand := self._deferred_task(value, place)):
                 self.callbacks[name] = errand
         elif reader.a(list, value, place, "an array of tasks"):
             self._read_steps(value, place, is_chain=name == "chain")
@@ -124,7 +124,7 @@ class Graph:
             self.steps.append(step)
 
     def _step(self, value: JSON, place: str, default_ref: str | None) -> Step:
-        """`default_ref`: None: it has to have a ref of its own."""
+        """Without a `default_ref`, the step must have an explicit ref."""
         reader = self.reader
         step = Step("", Spec(), place)
         for name, member in value.items():
@@ -142,9 +142,9 @@ class Graph:
                 case "group" | "after_group":
                     setattr(step, name, reader.text(member, inner, NAME_BYTES))
                 case "wait_at_most":
-                    step.patience = reader.seconds(member, inner, HORIZON)
+                    step.wait_timeout = reader.seconds(member, inner, HORIZON)
                 case "compensate":
-                    step.compensation = self._errand(member, inner) if reader.a(dict, member, inner, "an object") else None
+                    step.compensation = self._deferred_task(member, inner) if reader.a(dict, member, inner, "an object") else None
                 case "gather" | "policy":
                     is_count = isinstance(member, (int, float)) and not isinstance(member, bool)
                     step.gather = reader.whole(member, inner, 1, _DEPENDENCIES) if is_count else reader.word(member, inner, ["all", "any"])
@@ -184,15 +184,16 @@ class Graph:
             return None
         return submission.spec
 
-    def _errand(self, body: JSON, place: str) -> Spec | None:
-        """A task that is enqueued later."""
+    def _deferred_task(self, body: JSON, place: str) -> Spec | None:
+        """Parses a compensation or callback, which is enqueued later."""
         spec = self._spec(body, place)
         if not spec:
             return None
         if spec.task_type == WAIT:
             self.reader.report(f"{place}/task_type", "must be one that a handler runs: nobody would know whom to complete")
             return None
-        plain = Spec(spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, meaning=spec.meaning)
+        plain = Spec(
+            spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, fingerprint=spec.fingerprint)
         if spec == plain:
             return spec
         self.reader.report(place, "may have task_type, payload, queue, priority, max_retries, retry and timeout; nothing else")
@@ -253,7 +254,7 @@ class Graph:
             if step.group and step.compensation:
                 report(f"{step.place}/compensate", "a step of a group cannot have it: let the one that joins them undo all")
             if not step.after_group:
-                if step.patience is not None:
+                if step.wait_timeout is not None:
                     report(f"{step.place}/wait_at_most", '"after_group" names no group')
                 continue
             if step.group:
@@ -266,9 +267,9 @@ class Graph:
     def _find_parents(self, step: Step, places: dict[str, int]) -> None:
         step.spec = copy.copy(step.spec)
         step.spec.depends_on = []
-        step.spec.group, step.spec.after_group, step.spec.patience = step.group, step.after_group, step.patience
+        step.spec.group, step.spec.after_group, step.spec.wait_timeout = step.group, step.after_group, step.wait_timeout
         step.spec.is_paged = bool(step.after_group)
-        step.spec.on_group_failure = step.policy or ("cancel" if step.patience is None else "run")
+        step.spec.on_group_failure = step.policy or ("cancel" if step.wait_timeout is None else "run")
         for position, ref in enumerate(step.needs):
             place = f"{step.place}/depends_on/{position}"
             elsewhere = (self.known or {}).get(ref) or (ref.lower() if is_id(ref) else None)
@@ -282,7 +283,7 @@ class Graph:
                 self.reader.report(place, f"no task of this workflow is called {quoted(ref)}" + hint(ref, sorted(places)))
         step.spec.depends_on += [ref for ref in step.needs if ref.startswith(SIGNAL)]
         if step.needs:
-            # Unless its client wants otherwise a step is not run after a failure, which is no failure of its own.
+            # By default a step is cancelled when a dependency fails, because the failure is not its own.
             step.spec.on_dependency_failure = step.policy or "cancel"
             count = 1 if step.gather == "any" else step.gather
             if isinstance(count, int):
@@ -294,7 +295,7 @@ class Graph:
             self.reader.report(f"{step.place}/{'gather' if step.gather else 'on_dependency_failure'}", '"depends_on" names no task')
 
     def _cycle(self) -> list[int] | None:
-        """Places of a cycle, its first one last as well."""
+        """The indexes of the steps in a cycle, with the first one repeated at the end."""
         before = [step.parents + [place for place, other in enumerate(self.steps) if other.group == step.after_group] if step.after_group
                   else step.parents for step in self.steps]
         waiting = {place: set(parents) for place, parents in enumerate(before)}

@@ -1,4 +1,4 @@
-"""What becomes of the tasks of a cluster in memory: the states and rules of a node, on a clock that others move."""
+"""The task state machine of the in-memory cluster. It follows the rules of a node, on a clock that the test moves."""
 
 from __future__ import annotations
 
@@ -13,61 +13,61 @@ from .problems import JSON, Problem, quoted, unknown_types
 from .records import SIGNAL, WAIT, Spec, Task
 from .submissions import must_be_later
 
-#: 30 s of waiting make up for one priority.
+#: Waiting for 30 s is worth one priority level.
 _AGING = 30_000
-_LETTER_AGE = 30 * 86_400_000
-_LONGEST_REST = 86_400_000
+_DEAD_LETTER_RETENTION = 30 * 86_400_000
+_MAX_RETRY_DELAY = 86_400_000
 
 
 class _Rank(typing.NamedTuple):
-    """The place of a task among those that are ready."""
+    """The position of a task in the ready queue."""
 
     enqueued_at: int
-    #: How many others of its customer come first, as far as others have their turns, too.
+    #: How many fairness rounds of its queue come first.
     wait: int
     place: int
-    #: Of its customer, counted from the beginning.
+    #: Its fairness round, counted from the start of the cluster.
     turn: int
 
-    def among(self, priority: int) -> tuple[int, int, int]:
-        """The smallest comes first."""
+    def sort_key(self, priority: int) -> tuple[int, int, int]:
+        """The task with the smallest key runs first."""
         return self.enqueued_at - _AGING * priority, self.wait, self.place
 
 
 class Ledger:
     def __init__(self, now: int, known: collections.abc.Callable[[], collections.abc.Iterable[str]]) -> None:
-        #: Milliseconds since 1970.
+        #: In Unix milliseconds.
         self.now = now
-        #: Code under test may have threads.
+        #: The code under test may use threads.
         self.lock = threading.RLock()
-        #: Told whenever an attempt has ended.
-        self.news = threading.Condition(self.lock)
-        #: Types of tasks that somebody serves.
+        #: Notified whenever an attempt ends.
+        self.attempt_ended = threading.Condition(self.lock)
+        #: Returns the task types that have a handler.
         self.known = known
         self.tasks: dict[str, Task] = {}
-        #: What is set for queues, by their names.
+        #: Queue settings by queue name.
         self.queues: dict[str, JSON] = {}
-        #: By key and ordering key: the request, its task, and until when that is so.
+        #: By idempotency key and ordering key: the request's fingerprint, its task id, and the key's expiry.
         self.keys: dict[tuple[str, str | None], tuple[str, str, int]] = {}
         self.lanes: collections.defaultdict[str, list[str]] = collections.defaultdict(list)
-        #: Who waits for a task.
+        #: By task id, the ids of the tasks that wait for it.
         self.children: collections.defaultdict[str, list[str]] = collections.defaultdict(list)
-        #: Called with each task that has ended, once those have heard of it that wait for it.
-        self.on_told: collections.abc.Callable[[Task], None] = lambda _: None
+        #: Called with each ended task, after its dependents have been notified.
+        self.on_ended: collections.abc.Callable[[Task], None] = lambda _: None
         self._numbers = itertools.count(1)
         self._ready: list[tuple[int, int, int, str]] = []
         self._alarms: list[tuple[int, str]] = []
-        #: Tasks of paused queues.
+        #: Ready tasks in paused queues.
         self._held: list[str] = []
-        #: Of each fairness key, and of each queue: which turn came last.
+        #: The last round assigned to each fairness key, and the last round started in each queue.
         self._turns: dict[tuple[str, str | None], int] = {}
         self._begun: dict[str, int] = {}
         self._ranks: dict[str, _Rank] = {}
-        #: Tasks that have ended, and whose end is still to be told to those who wait for it.
-        self._is_telling = False
-        self._untold: collections.deque[Task] = collections.deque()
+        #: Ended tasks whose dependents have not been notified yet, and whether that is in progress.
+        self._is_notifying = False
+        self._unnotified: collections.deque[Task] = collections.deque()
 
-    # Coming
+    # Submission
 
     def knows(self, task_type: str) -> bool:
         return task_type in self.known()
@@ -79,12 +79,12 @@ class Ledger:
                 raise unknown_types([task_type], self.known(), place + ("/task_type" if task_type == spec.task_type else "/payload"))
 
     def new_id(self) -> str:
-        """Ids ascend."""
+        """Returns ascending UUIDs."""
         text = f"{self.now:012x}7{0:03x}{0x8000 << 48 | next(self._numbers):016x}"
         return "-".join((text[:8], text[8:12], text[12:16], text[16:20], text[20:]))
 
     def check(self, specs: collections.abc.Sequence[Spec]) -> None:
-        """Refuses what a node refuses."""
+        """Rejects unknown task types and missing dependencies."""
         for spec in specs:
             self.check_types(spec)
             missing = [position for position, id in enumerate(spec.depends_on) if not self.exists(id)]
@@ -97,38 +97,38 @@ class Ledger:
         return parent.startswith(SIGNAL) or bool(self.find(parent))
 
     def submit(self, spec: Spec) -> tuple[Task, bool]:
-        """The task, and whether it was there before."""
+        """Returns the task, and whether the request was a duplicate."""
         self.check([spec])
         name = (spec.key or "", spec.ordering_key)
         if known := self.bound(name):
-            meaning, id, _ = known
-            if meaning != spec.meaning:
+            fingerprint, id, _ = known
+            if fingerprint != spec.fingerprint:
                 raise Problem(
                     "key-conflict", f"this idempotency key was used for another request: task {id}; nothing was accepted. Use a new key for "
                     "a new task", id=id)
             return self.tasks[id], True
         if spec.expiry == 0:
             raise Problem.at("/expires_at", must_be_later(self.now))
-        if not (task := self.take_in(spec)):
-            self.make_room(spec)
+        if not (task := self.merge(spec)):
+            self.check_capacity(spec)
             task = self.accept(spec)
         if spec.key:
-            self.keys[name] = spec.meaning, task.id, self.now + spec.delay + spec.window
+            self.keys[name] = spec.fingerprint, task.id, self.now + spec.delay + spec.window
         return task, False
 
-    def take_in(self, spec: Spec) -> Task | None:
-        """The task that has taken a request in, if one has."""
+    def merge(self, spec: Spec) -> Task | None:
+        """Merges the submission into a task with the same unique key, and returns that task if there is one."""
         raise NotImplementedError
 
     def wake(self, task: Task) -> None:
-        """A blocked task goes on without what it waits for."""
+        """Unblocks a task, whether or not everything it waits for has ended."""
         raise NotImplementedError
 
     def bound(self, name: tuple[str, str | None]) -> tuple[str, str, int] | None:
         found = self.keys.get(name) if name[0] else None
         return found if found and found[2] > self.now else None
 
-    def make_room(self, spec: Spec) -> None:
+    def check_capacity(self, spec: Spec) -> None:
         limit = self.queues.get(spec.queue, {}).get("max_length")
         if limit is not None and sum(task.is_open and task.spec.queue == spec.queue for task in self.tasks.values()) >= limit:
             raise Problem(
@@ -139,7 +139,7 @@ class Ledger:
         task = Task(id, spec, self.now, next(self._numbers), due=self.now + spec.delay if spec.delay else None,
                     expires=None if spec.expiry is None else self.now + spec.expiry, begun_at=self.now, **more)
         if spec.task_type == WAIT and spec.depends_on:
-            # Its time begins at its turn.
+            # Its `expires_in` counts from when its dependencies have ended.
             task.expires = None
         self.tasks[id] = task
         task.note("accepted", self.now)
@@ -152,49 +152,49 @@ class Ledger:
                 task.is_behind, task.status = True, "blocked"
         for parent in spec.depends_on:
             self.children[parent].append(id)
-        self.follow(task)
+        self.schedule(task)
         return task
 
     def settle(self, task: Task) -> None:
-        """Tells a task of those that it waits for and that had ended before it came."""
+        """Notifies a new task of the dependencies that have already ended."""
         for parent in task.spec.depends_on:
             if parent in self.tasks and not self.tasks[parent].is_open:
-                self._learn(task, self.tasks[parent])
+                self._record_parent(task, self.tasks[parent])
 
     def find(self, id: str) -> Task | None:
-        """None: nobody knows it any more."""
+        """Returns None if the task is unknown, purged, or past its retention."""
         task = self.tasks.get(id)
         if task and task.is_purged:
             return None
         if task and task.finished_at is not None:
-            age = _LETTER_AGE if task.status == "failed" else task.spec.result_ttl
+            age = _DEAD_LETTER_RETENTION if task.status == "failed" else task.spec.result_ttl
             return task if task.finished_at + age > self.now else None
         return task
 
     # Waiting
 
     def _enqueue(self, task: Task) -> None:
-        """Gives a place among the ready ones. Fairness keys of a queue take turns."""
+        """Assigns the task's rank. The fairness keys of a queue take turns."""
         name, begun = (task.spec.queue, task.spec.fairness_key), self._begun.get(task.spec.queue, 0)
         turn = self._turns[name] = max(self._turns.get(name, -1) + 1, begun)
         # Turns of different queues are compared by how far they are away.
         self._ranks[task.id] = _Rank(self.now, turn - begun, task.place, turn)
 
-    def follow(self, task: Task) -> None:
-        """Has an open task found when it is ready, due or late."""
+    def schedule(self, task: Task) -> None:
+        """Adds an open task to the ready queue, and sets alarms for its start time, expiry and wait timeout."""
         if task.status == "pending":
-            heapq.heappush(self._ready, (*self._ranks[task.id].among(task.spec.priority), task.id))
-        for time in (task.due if task.status == "scheduled" else None, task.expires, task.patience_end):
+            heapq.heappush(self._ready, (*self._ranks[task.id].sort_key(task.spec.priority), task.id))
+        for time in (task.due if task.status == "scheduled" else None, task.expires, task.wait_deadline):
             if time is not None:
                 heapq.heappush(self._alarms, (time, task.id))
 
     def next_ready(self) -> Task | None:
-        """The one that comes first."""
-        self._ring()
+        """Removes and returns the next task to run."""
+        self._fire_alarms()
         while self._ready:
             *rank, id = heapq.heappop(self._ready)
             task = self.tasks[id]
-            if task.status != "pending" or tuple(rank) != self._ranks[id].among(task.spec.priority):
+            if task.status != "pending" or tuple(rank) != self._ranks[id].sort_key(task.spec.priority):
                 continue
             if self.queues.get(task.spec.queue, {}).get("paused"):
                 self._held.append(id)
@@ -204,22 +204,22 @@ class Ledger:
         return None
 
     def ready_like(self, task: Task, count: int) -> list[Task]:
-        """Others of the same type that are ready, too, in their order."""
+        """Other ready tasks of the same type, in the order in which they would run."""
         alike = [other for other in self.tasks.values() if other.status == "pending" and other.spec.task_type == task.spec.task_type
                  and other is not task and not self.queues.get(other.spec.queue, {}).get("paused")]
-        return sorted(alike, key=lambda other: self._ranks[other.id].among(other.spec.priority))[:count]
+        return sorted(alike, key=lambda other: self._ranks[other.id].sort_key(other.spec.priority))[:count]
 
     def resume(self) -> None:
-        """Looks again at what has waited in paused queues."""
+        """Reconsiders the tasks that were held back by paused queues."""
         held, self._held = self._held, []
         for id in held:
-            self.follow(self.tasks[id])
+            self.schedule(self.tasks[id])
 
     @property
     def next_alarm(self) -> int | None:
         return self._alarms[0][0] if self._alarms else None
 
-    def _ring(self) -> None:
+    def _fire_alarms(self) -> None:
         while self._alarms and self._alarms[0][0] <= self.now:
             task = self.tasks[heapq.heappop(self._alarms)[1]]
             if task.status not in ("scheduled", "pending", "blocked"):
@@ -228,8 +228,8 @@ class Ledger:
                 self.end(task, "expired")
             elif task.status == "scheduled" and task.due is not None and task.due <= self.now:
                 task.status, task.due = "pending", None
-                self.follow(task)
-            elif task.patience_end is not None and task.patience_end <= self.now:
+                self.schedule(task)
+            elif task.wait_deadline is not None and task.wait_deadline <= self.now:
                 self.wake(task)
 
     def _release(self, task: Task) -> None:
@@ -238,23 +238,23 @@ class Ledger:
         if task.spec.task_type == WAIT and task.expires is None and task.spec.expiry is not None:
             task.expires = self.now + task.spec.expiry
         if task.spec.task_type == WAIT or task.awaits_group:
-            return self.follow(task)
+            return self.schedule(task)
         task.status = "scheduled" if task.due is not None and task.due > self.now else "pending"
         if task.status == "pending":
             task.due = None
-        self.follow(task)
+        self.schedule(task)
 
     def _verdict(self, task: Task) -> str:
-        """What the ends of those say that it waits for: `waits`, `runs`, `fail` or `cancel`."""
+        """The decision that follows from the outcomes of its dependencies: `waits`, `runs`, `fail` or `cancel`."""
         ends = [task.parents.get(id, {}).get("status") for id in task.spec.depends_on]
         needed = min(task.spec.needed or len(ends), len(ends))
         open, completed = ends.count(None), ends.count("completed")
         if completed >= needed or task.spec.on_dependency_failure == "run" and not open:
             return "runs"
-        is_hopeless = completed + open < needed and task.spec.on_dependency_failure != "run"
-        return task.spec.on_dependency_failure if is_hopeless else "waits"
+        is_unreachable = completed + open < needed and task.spec.on_dependency_failure != "run"
+        return task.spec.on_dependency_failure if is_unreachable else "waits"
 
-    def _learn(self, task: Task, parent: Task) -> None:
+    def _record_parent(self, task: Task, parent: Task) -> None:
         if task.status != "blocked" or parent.id in task.parents:
             return
         task.parents[parent.id] = parent.outcome
@@ -278,8 +278,8 @@ class Ledger:
         task.note("leased", self.now, of_attempt=True)
         task.note("started", self.now, of_attempt=True)
 
-    def take(self, task: Task, outcome: JSON, result: str | None) -> None:
-        """How an attempt has ended, as a worker says it. `result`: JSON."""
+    def apply_outcome(self, task: Task, outcome: JSON, result: str | None) -> None:
+        """Applies the outcome that a worker reports. `result` is JSON text."""
         if not task.is_open:
             return
         if "result" in outcome:
@@ -291,50 +291,50 @@ class Ledger:
             else:
                 task.note("interrupted", self.now, of_attempt=True, counts=False)
                 task.status = "pending"
-                self.follow(task)
+                self.schedule(task)
         else:
             self._fail(task, dict(outcome["error"]))
 
     def _fail(self, task: Task, error: JSON) -> None:
-        rest = error.pop("retry_after", None)
+        retry_after = error.pop("retry_after", None)
         if task.is_cancel_requested:
             return self.end(task, "cancelled", of_attempt=True)
         task.error = error
         task.failures += 1
         if not error["retryable"] or task.failures > task.spec.max_retries or task.spec.delivery == "at_most_once":
             return self.end(task, "failed", of_attempt=True)
-        delay = task.spec.retry.rest(task.failures) if rest is None else min(int(rest * 1000), _LONGEST_REST)
+        delay = task.spec.retry.delay(task.failures) if retry_after is None else min(int(retry_after * 1000), _MAX_RETRY_DELAY)
         task.note("attempt_failed", self.now, of_attempt=True, error=error)
         task.status, task.due = "scheduled", self.now + delay
-        self.follow(task)
+        self.schedule(task)
 
     def end(self, task: Task, status: str, *, of_attempt: bool = False) -> None:
         self._mark(task, status, of_attempt=of_attempt)
-        self._tell_all()
+        self._notify_all()
 
     def cancel_together(self, tasks: list[Task]) -> None:
-        """None of them ends for another one."""
+        """Marks all tasks before notifying any, so that none of them fails because of another."""
         for task in tasks:
             self._mark(task, "cancelled")
-        self._tell_all()
+        self._notify_all()
 
     def _mark(self, task: Task, status: str, *, of_attempt: bool = False) -> None:
         task.status, task.finished_at, task.due, task.is_behind = status, self.now, None, False
         task.note(status, self.now, of_attempt=of_attempt, error=task.error if status == "failed" else None)
-        self._untold.append(task)
+        self._unnotified.append(task)
 
-    def _tell_all(self) -> None:
-        """One after the other: what ends by that is told later."""
-        if self._is_telling:
+    def _notify_all(self) -> None:
+        """Uses a queue instead of recursion, because a notification can end further tasks."""
+        if self._is_notifying:
             return
-        self._is_telling = True
+        self._is_notifying = True
         try:
-            while self._untold:
-                self._tell(self._untold.popleft())
+            while self._unnotified:
+                self._notify(self._unnotified.popleft())
         finally:
-            self._is_telling = False
+            self._is_notifying = False
 
-    def _tell(self, task: Task) -> None:
+    def _notify(self, task: Task) -> None:
         key = task.spec.ordering_key
         if key and task.id in self.lanes[key]:
             self.lanes[key].remove(task.id)
@@ -344,11 +344,11 @@ class Ledger:
                     first.is_behind = False
                     self._release(first)
         for child in list(self.children[task.id]):
-            self._learn(self.tasks[child], task)
-        self.on_told(task)
+            self._record_parent(self.tasks[child], task)
+        self.on_ended(task)
 
     def cancel(self, task: Task) -> bool:
-        """False: it runs, and is asked to stop."""
+        """Returns False if the task is running and has only been asked to stop."""
         if task.status != "processing":
             self.end(task, "cancelled")
             return True
@@ -358,7 +358,7 @@ class Ledger:
         return False
 
     def change(self, task: Task, priority: int | None, due: int | None) -> None:
-        """`due`: None: it stays as it is; 0: at once."""
+        """A `due` of None keeps the start time, and 0 starts the task immediately."""
         if task.status == "processing":
             raise Problem("wrong-state", f"task {task.id} is processing: only one that waits can be changed", id=task.id)
         if not task.is_open:
@@ -372,20 +372,20 @@ class Ledger:
         if task.status != "blocked":
             task.status = "scheduled" if task.due else "pending"
         task.note("changed", self.now, priority=task.spec.priority)
-        self.follow(task)
+        self.schedule(task)
 
     def retry(self, task: Task, payload: str | None = None) -> None:
-        """A new run of one that has ended without success."""
+        """Starts a new run of a task that ended without completing."""
         if task.is_open:
             raise Problem("wrong-state", f"task {task.id} is {task.status}: it has not ended. PATCH its run_at to start it earlier", id=task.id)
         if task.status == "completed":
             raise Problem("already-finished", f"task {task.id} has completed: to have it run again, submit it again", id=task.id)
         task.spec.payload = payload or task.spec.payload
         self.renew(task)
-        self.go_on(task)
+        self.start_run(task)
 
     def renew(self, task: Task) -> None:
-        """Begins its next run, in which it is blocked until `go_on`."""
+        """Resets the task for its next run. It stays blocked until `start_run`."""
         task.run += 1
         # A retry keeps the signals and results that have arrived. A completed step of a workflow starts from scratch.
         arrived = [each for each in task.awaited if each.outcome and each.outcome["status"] == "completed" and task.status != "completed"]
@@ -398,7 +398,7 @@ class Ledger:
         self._enqueue(task)
         task.status = "blocked"
 
-    def go_on(self, task: Task) -> None:
+    def start_run(self, task: Task) -> None:
         if task.spec.ordering_key:
             self.lanes[task.spec.ordering_key].append(task.id)
             task.is_behind = self.lanes[task.spec.ordering_key][0] != task.id

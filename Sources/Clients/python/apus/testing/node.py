@@ -1,4 +1,4 @@
-"""A real node for a test, in a folder of its own."""
+"""A real node for a test, in its own directory."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from apus import declare
 from apus.registry import default_registry
 from apus.worker.threaded import default_worker
 
-#: Where a checkout of Apus has the program, newest build first.
+#: Where a checkout of Apus may have the executable.
 _BUILDS = (".build/release-build/release/apus", ".build/release/apus", ".build/debug/apus")
-_PATIENCE = 30
+_START_TIMEOUT_SECONDS = 30
 _TRIES = 5
 
 
@@ -36,8 +36,8 @@ def program() -> str:
     found = shutil.which("apus")
     if found:
         return found
-    for folder in pathlib.Path(__file__).resolve().parents:
-        builds = [path for build in _BUILDS if (path := folder / build).exists()]
+    for directory in pathlib.Path(__file__).resolve().parents:
+        builds = [path for build in _BUILDS if (path := directory / build).exists()]
         if builds:
             return str(max(builds, key=lambda path: path.stat().st_mtime))
     raise FileNotFoundError("the `apus` executable was not found: install the `apus-server` wheel, add it to PATH, or set APUS_PROGRAM")
@@ -45,9 +45,9 @@ def program() -> str:
 
 @contextlib.contextmanager
 def _held_address() -> typing.Iterator[str]:
-    """Bound without listening: the node can listen there, and the system gives the port to nobody else.
+    """Binds a port without listening, so that the node can use it and the system does not hand it out again.
 
-    Else two tests that run side by side may find the same port, and one takes the other's node for its own.
+    Otherwise two parallel tests could pick the same port, and one would talk to the other's node.
     """
     with socket.socket() as held:
         held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -56,11 +56,11 @@ def _held_address() -> typing.Iterator[str]:
 
 
 class Node:
-    """A cluster of one, and a worker in this process that runs the functions of `apus.task`."""
+    """A single-node cluster, and a worker in this process that runs the functions of `apus.task`."""
 
     def __init__(self, folder: pathlib.Path) -> None:
         self._log = folder / "log"
-        # Settings of another node are none of this one's.
+        # The environment may hold settings for another node.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("APUS_")}
         for _ in range(_TRIES):
             with _held_address() as http, _held_address() as peer, self._log.open("ab") as log:
@@ -78,9 +78,9 @@ class Node:
         self._has_worker = bool(default_registry.handlers)
 
     def _becomes_ready(self) -> bool:
-        """False: it has ended, as it does if somebody has its port for gossip, which is one of UDP."""
+        """Returns False if the node has exited or hangs. It exits if its UDP gossip port, which is not held, is in use."""
         client = apus.Client(self.url, timeout=1)
-        end = time.monotonic() + _PATIENCE
+        end = time.monotonic() + _START_TIMEOUT_SECONDS
         while self._process.poll() is None and time.monotonic() < end:
             try:
                 client.call("GET", "/readyz")
@@ -91,11 +91,11 @@ class Node:
         return False
 
     def _declare(self) -> None:
-        """What the code says of its types and queues holds, as after a deploy. No schedule fires in the middle of a test."""
+        """Declares the code's types and queues, as a deploy does. Schedules are left out, so that none fires during a test."""
         try:
             self.client.call("PUT", "/api/apps/test", declare.parts(default_registry) | {"schedules": {}})
         except apus.Refused as error:
-            # Nodes of earlier versions know no apps.
+            # Older nodes do not support apps.
             if error.status != 404:
                 raise
 
@@ -115,6 +115,6 @@ class Node:
             self._end()
 
     def _end(self) -> None:
-        # Nobody needs what it has: it need not hand anything over.
+        # Its data is discarded, so there is no need for a graceful shutdown.
         self._process.kill()
         self._process.wait()

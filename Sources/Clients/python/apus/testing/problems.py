@@ -1,4 +1,4 @@
-"""Refusals of a cluster in memory, in the words of a node."""
+"""Error responses of the in-memory cluster, with the same messages as a node."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import typing
 
 JSON = dict[str, typing.Any]
 
-#: Text of a client that an error repeats.
+#: How much client input an error message quotes.
 _QUOTED_BYTES = 64
 _NAME_BYTES = 63
-#: Errors that are told at once.
+#: The maximum number of errors in one response.
 ERRORS = 32
 
 _KINDS = {
@@ -29,7 +29,7 @@ _KINDS = {
 
 
 class Problem(Exception):
-    """What a node would answer with."""
+    """An error response."""
 
     def __init__(self, kind: str, detail: str, errors: collections.abc.Sequence[JSON] = (), **more: typing.Any) -> None:
         super().__init__(detail)
@@ -41,7 +41,7 @@ class Problem(Exception):
 
     @staticmethod
     def at(pointer: str, detail: str) -> Problem:
-        """One parameter that is wrong."""
+        """An error in a single parameter."""
         return Problem("invalid-input", f"{pointer}: {detail}", [{"pointer": pointer, "detail": detail}])
 
     @staticmethod
@@ -50,7 +50,7 @@ class Problem(Exception):
         return Problem("invalid-input", f"{count} in the {what}; {effect}", errors)
 
 
-#: JSON as clients send it. Made once: each value of each document passes here.
+#: Encodes JSON as clients do. The encoder is reused, because every value of every document passes through it.
 written = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -60,12 +60,12 @@ def quoted(text: str) -> str:
 
 
 def pointer(name: str) -> str:
-    """A step of a JSON pointer."""
+    """One escaped segment of a JSON pointer."""
     return "/" + name.encode()[:_QUOTED_BYTES].decode(errors="replace").replace("~", "~0").replace("/", "~1")
 
 
 def nearest(text: str, names: collections.abc.Iterable[str]) -> str | None:
-    """The name that was probably meant, if one is near."""
+    """The name that was probably meant, if one is similar enough."""
     if len(text.encode()) > 2 * _NAME_BYTES:
         return None
     distance, name = min(((_distance(text.lower(), name.lower()), name) for name in names), default=(0, ""))
@@ -85,7 +85,7 @@ def unknown_types(types: list[str], known: collections.abc.Iterable[str], place:
 
 
 def _distance(a: str, b: str) -> int:
-    """Levenshtein's, with the swap of two neighbours as one edit."""
+    """The Levenshtein distance, counting a swap of adjacent characters as one edit."""
     before, last = [0] * (len(b) + 1), list(range(len(b) + 1))
     for i, letter in enumerate(a):
         row = [i + 1]
@@ -99,7 +99,7 @@ def _distance(a: str, b: str) -> int:
 
 
 class NotInMemory(NotImplementedError):
-    """Only a node can do it. Not even `except apus.Refused` takes it for an answer."""
+    """The request needs a real node. This is not an `apus.Refused`, so the code under test cannot mistake it for a response."""
 
     def __init__(self, what: str) -> None:
         super().__init__(f"a cluster in memory has no {what}: test this with the fixture apus_node")

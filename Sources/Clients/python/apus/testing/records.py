@@ -1,4 +1,4 @@
-"""Tasks of a cluster in memory, and how nodes show them."""
+"""The task records of the in-memory cluster, and their JSON documents."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ import typing
 from .fields import DAY, RetryPolicy, rfc3339
 from .problems import JSON, written
 
-#: The name of the one node.
+#: The name of the only node.
 NODE = "memory"
 ENDS = ("completed", "failed", "cancelled", "expired")
 STATUSES = ("scheduled", "blocked", "pending", "processing", *ENDS)
 PAYLOAD_BYTES = 1 << 20
 #: The cluster's own types that clients may submit.
 WAIT, NESTED = "apus.wait", "apus.workflow"
-#: Among dependencies the name of a signal follows it, until a task stands for that.
+#: Prefixes a signal's name in `depends_on`, until it is replaced by the id of the signal's task.
 SIGNAL = "\0"
 #: The step that keeps a workflow open for more parts.
 GATE = "(more)"
-#: A result that is handed to those who wait for it; they ask for a larger one.
-_HANDED_BYTES = 64 << 10
+#: The largest result that is passed to dependents inline. They must request a larger one.
+_INLINE_RESULT_BYTES = 64 << 10
 UNKNOWN_END: JSON = {"status": None, "result_bytes": 0, "error": None}
 _PLACE = re.compile(r"  at (.+:\d+ in [^,\n]+)(?:, (.+))?(?:\n|$)")
 
 
 def explained(error: JSON | None) -> JSON | None:
-    """With what a node reads in the text that the library writes. Errors are in no groups here."""
+    """Adds the fields that a node parses from an error message. Errors are not grouped here."""
     if error is None:
         return None
     cause, _, rest = error["message"].partition("\n")
@@ -39,14 +39,14 @@ def explained(error: JSON | None) -> JSON | None:
 
 @dataclasses.dataclass
 class Unique:
-    """How a task takes in later requests with the same key. Times are in milliseconds."""
+    """How later submissions with the same key are merged into a task. Times are in milliseconds."""
 
     key: str = ""
     on_repeat: str = "keep"
     until: str | int = "start"
     at_most: int | None = None
     size: int = 1_000_000
-    #: When its tumbling window ends; 0: it has none.
+    #: When its tumbling window ends, or 0 without a window.
     window: int = 0
 
 
@@ -66,10 +66,10 @@ class Awaited:
 
 @dataclasses.dataclass
 class Spec:
-    """What a client asks for. Times are in milliseconds."""
+    """A task as it was submitted. Times are in milliseconds."""
 
     task_type: str = ""
-    #: JSON as it came.
+    #: JSON text as submitted.
     payload: str = "null"
     priority: int = 5
     queue: str = "default"
@@ -83,14 +83,14 @@ class Spec:
     metadata: dict[str, str] = dataclasses.field(default_factory=dict)
     key: str | None = None
     window: int = DAY * 1000
-    #: By which a repeated request is known.
-    meaning: str = ""
+    #: Identifies a repeated request.
+    fingerprint: str = ""
     ordering_key: str | None = None
     fairness_key: str | None = None
     submitted_by: str | None = None
     depends_on: list[str] = dataclasses.field(default_factory=list)
     on_dependency_failure: str = "fail"
-    #: It runs when so many of `depends_on` have completed; None: all.
+    #: How many of `depends_on` must complete; None means all.
     needed: int | None = None
     schedule: str | None = None
     scheduled_for: int | None = None
@@ -99,10 +99,10 @@ class Spec:
     after_group: str | None = None
     #: For a task that starts a workflow: the types of that workflow's tasks, at any depth.
     nested_types: list[str] = dataclasses.field(default_factory=list)
-    #: What it does when a step of that group does not complete, and after how long it begins in any case.
+    #: The policy for a step of `after_group` that does not complete, and how long the task waits for the group.
     on_group_failure: str = "cancel"
-    patience: int | None = None
-    #: Its parents are asked for in pages.
+    wait_timeout: int | None = None
+    #: Its parents must be requested page by page.
     is_paged: bool = False
 
 
@@ -111,10 +111,10 @@ class Task:
     id: str
     spec: Spec
     created_at: int
-    #: Rises with each task that is accepted, or runs anew.
+    #: A sequence number in submission order.
     place: int
     status: str = "pending"
-    #: Of its run.
+    #: When the current run began.
     begun_at: int = 0
     due: int | None = None
     expires: int | None = None
@@ -124,27 +124,27 @@ class Task:
     started_at: int | None = None
     finished_at: int | None = None
     is_cancel_requested: bool = False
-    #: Somebody has it forgotten.
+    #: It has been purged, so requests no longer find it.
     is_purged: bool = False
-    #: Others with the same ordering key come first.
+    #: It waits for earlier tasks with the same ordering key.
     is_behind: bool = False
     error: JSON | None = None
-    #: JSON.
+    #: JSON text.
     result: str | None = None
     checkpoint: str | None = None
     progress: JSON | None = None
-    #: How those of `depends_on` have ended, by their ids.
+    #: The outcomes of the tasks in `depends_on`, by id.
     parents: dict[str, JSON] = dataclasses.field(default_factory=dict)
     events: list[JSON] = dataclasses.field(default_factory=list)
-    #: Its workflow, what it is called there, and as what: `step`, `compensation` or `callback`.
+    #: Its workflow, its ref there, and its role: `root`, `step`, `compensation` or `callback`.
     workflow: str | None = None
     ref: str = ""
     role: str = "step"
-    #: Of a compensation: the step that it undoes.
+    #: For a compensation, the step that it undoes.
     undoes: str | None = None
-    #: What undoes this step.
+    #: The task that undoes this step.
     compensation: Spec | None = None
-    #: Whose payloads it has taken, its own included.
+    #: How many submissions were merged into it, including its own.
     requests: int = 1
     awaited: list[Awaited] = dataclasses.field(default_factory=list)
     awaits_any: bool = False
@@ -152,7 +152,7 @@ class Task:
 
     @property
     def worker(self) -> str | None:
-        """Who has run it, or has taken the value of a client."""
+        """The node that ran it, or that accepted a client's result."""
         return NODE if self.attempt or self.result else None
 
     @property
@@ -164,10 +164,10 @@ class Task:
         return self.status == "blocked" and self.spec.after_group is not None and not self.has_met_group
 
     @property
-    def patience_end(self) -> int | None:
-        """When a blocked task goes on without what it waits for."""
-        if self.awaits_group and self.spec.patience is not None:
-            return self.begun_at + self.spec.patience
+    def wait_deadline(self) -> int | None:
+        """When a blocked task stops waiting and runs anyway."""
+        if self.awaits_group and self.spec.wait_timeout is not None:
+            return self.begun_at + self.spec.wait_timeout
         return self.due if self.is_suspended else None
 
     @property
@@ -183,10 +183,10 @@ class Task:
 
     @property
     def outcome(self) -> JSON:
-        """As those see it who wait for it."""
+        """The outcome as its dependents receive it."""
         size = len(self.result.encode()) if self.result else 0
         outcome: JSON = {"id": self.id, "status": self.status, "result_bytes": size}
-        if self.result and size <= _HANDED_BYTES:
+        if self.result and size <= _INLINE_RESULT_BYTES:
             outcome["result"] = Raw(self.result)
         return outcome | {"error": explained(self.error) if self.status == "failed" else None}
 
@@ -195,7 +195,7 @@ class Task:
 
     @property
     def leased(self) -> JSON:
-        """As a worker gets it."""
+        """The task as a worker receives it."""
         spec = self.spec
         return {
             "id": self.id, "task_type": spec.task_type, "queue": spec.queue, "priority": spec.priority, "payload": Raw(spec.payload),
@@ -206,7 +206,7 @@ class Task:
         }
 
     def document(self, *, is_summary: bool = False) -> JSON:
-        """As `GET /api/tasks/ID` tells it, and lists of tasks without what may be large."""
+        """The response of `GET /api/tasks/ID`. A summary, as in task lists, omits the large fields."""
         spec = self.spec
         is_early = spec.task_type == WAIT and len(self.parents) < len(spec.depends_on)
 
@@ -242,11 +242,11 @@ class Task:
 
 
 class Raw(str):
-    """JSON that becomes a part of a document byte for byte."""
+    """JSON text that is inserted into a document unchanged."""
 
 
 def dumped(value: typing.Any) -> str:
-    """JSON of a document that has some `Raw` in it."""
+    """Encodes a document that may contain `Raw` values."""
     if isinstance(value, Raw):
         return str(value)
     if isinstance(value, dict):

@@ -1,4 +1,4 @@
-"""The HTTP API of a cluster in memory."""
+"""The HTTP API of the in-memory cluster."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import collections.abc
 import json
 import urllib.parse
 
-from .answering import Answer
 from .problems import NotInMemory, Problem
 from .records import dumped
+from .route_base import Response
 from .search_routes import SearchRoutes
 from .setting_routes import SettingRoutes
 from .task_routes import TaskRoutes
@@ -17,8 +17,8 @@ from .waiting_routes import WaitingRoutes
 
 
 class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes, WaitingRoutes):
-    def answer(self, method: str, target: str, body: bytes | None, content_type: str = "") -> tuple[int, bytes]:
-        """Status and body."""
+    def respond(self, method: str, target: str, body: bytes | None, content_type: str = "") -> tuple[int, bytes]:
+        """Returns the status and the body."""
         path, _, text = target.partition("?")
         parts = [urllib.parse.unquote(part) for part in path.strip("/").split("/")]
         try:
@@ -30,7 +30,7 @@ class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes, WaitingRoutes
             status, document = problem.status, problem.document
         return status, document if isinstance(document, bytes) else b"" if document is None else dumped(document).encode()
 
-    def _find(self, method: str, parts: list[str], path: str) -> tuple[collections.abc.Callable[..., Answer], list[str]]:
+    def _find(self, method: str, parts: list[str], path: str) -> tuple[collections.abc.Callable[..., Response], list[str]]:
         names = [part.replace("-", "_") if part != "x" else "" for part in parts]
         for pattern in (names, [*names[:1], "x", *names[2:]]):
             route = getattr(self, f"{method}_{'_'.join(pattern)}", None)

@@ -233,9 +233,9 @@ class Runner:
                 outcome = {"error": {"type": "timeout", "message": message, "retryable": True}}
             if error := outcome.get("error"):
                 self.failures.append(Failure(task.spec.task_type, task.attempt, error["type"], error["message"], task.id))
-            with self.ledger.news:
-                self.ledger.news.notify_all()
-                self.ledger.take(task, outcome, text.partition(":")[2] if "result" in outcome else None)
+            with self.ledger.attempt_ended:
+                self.ledger.attempt_ended.notify_all()
+                self.ledger.apply_outcome(task, outcome, text.partition(":")[2] if "result" in outcome else None)
 
     def runs_in_another_thread(self, task: Task) -> bool:
         return task.status == "processing" and self._threads.get(task.id) != threading.get_ident()

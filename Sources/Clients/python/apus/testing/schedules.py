@@ -1,4 +1,4 @@
-"""Schedules of a cluster in memory. They fire when the test moves the time."""
+"""Schedules of the in-memory cluster. They fire when the test moves the clock."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ZONE = re.compile(r"[A-Za-z][A-Za-z0-9+_-]*(/[A-Za-z][A-Za-z0-9+_-]*)*")
 class Schedule:
     name: str
     cron: str | None = None
-    #: Milliseconds, as `jitter`.
+    #: In milliseconds, like `jitter`.
     interval: int | None = None
     time_zone: str | None = None
     jitter: int = 0
@@ -33,7 +33,7 @@ class Schedule:
     catch_up: str = "none"
     paused: bool = False
     task: Spec = dataclasses.field(default_factory=Spec)
-    #: What the task leaves to its queue.
+    #: The fields that the task inherits from its queue.
     inherited: list[str] = dataclasses.field(default_factory=list)
     version: int = 1
     created_at: int = 0
@@ -72,7 +72,7 @@ class Schedules:
         self.all: dict[str, Schedule] = {}
 
     def put(self, name: str, body: typing.Any) -> bool:
-        """Whether it is new."""
+        """Creates or replaces a schedule, and returns whether it is new."""
         if not NAME.fullmatch(name):
             raise Problem.at("schedule", f"{NAME_RULE}, got {quoted(name)}")
         schedule = self._read(name, body)
@@ -157,12 +157,12 @@ class Schedules:
             reader.report("/task", "is required")
 
     def next(self) -> int | None:
-        """When the next one fires."""
+        """The time of the next firing of any schedule."""
         times = (schedule.after(self.ledger.now) for schedule in self.all.values())
         return min((time for time in times if time is not None), default=None)
 
     def fire(self) -> None:
-        """All that are for this very moment."""
+        """Fires the schedules that are due now."""
         now = self.ledger.now
         for schedule in list(self.all.values()):
             if schedule.changed_at == now or schedule.after(now - 1) != now:

@@ -1,15 +1,15 @@
-"""Routes of many tasks at once: lists, and what is done to all that fit."""
+"""Routes that list tasks, or change all tasks that match a filter."""
 
 from __future__ import annotations
 
 import collections.abc
 import typing
 
-from .answering import Answer, Answering, Query
 from .explanations import REASONS, waiting
 from .fields import HORIZON, NAME, NAME_RULE, Reader, instant, kind, rfc3339
 from .problems import JSON, NotInMemory, Problem, quoted
 from .records import ENDS, STATUSES, Task
+from .route_base import Query, Response, RouteBase
 from .submissions import is_id
 
 _FILTERS = ("status", "queue", "task_type", "schedule", "created_after", "created_before", "text", "waiting", "workflow", "group")
@@ -17,9 +17,9 @@ _LETTER_FILTERS = ("queue", "task_type", "age", "error", "group")
 _PAGE = 1000
 
 
-class SearchRoutes(Answering):
+class SearchRoutes(RouteBase):
     def _filtered(self, query: Query) -> collections.abc.Iterator[Task]:
-        """The newest first."""
+        """The matching tasks, newest first."""
         if "text" in query or "group" in query:
             raise NotInMemory("searches by text, and groups of errors")
         if query.get("waiting", "free") not in REASONS:
@@ -59,18 +59,18 @@ class SearchRoutes(Answering):
             raise Problem.at("?limit", f"must be 1...{_PAGE}, got {quoted(text)}")
         return int(text)
 
-    def _page(self, tasks: collections.abc.Iterable[Task], limit: int) -> Answer:
+    def _page(self, tasks: collections.abc.Iterable[Task], limit: int) -> Response:
         found = list(tasks)
         return 200, {
             "tasks": [task.document(is_summary=True) | {"waiting": waiting(task, self.ledger)} for task in found[:limit]],
             "next_cursor": found[limit - 1].id if len(found) > limit else None, "searched_until": None, "missing": []}
 
-    def GET_tasks(self, query: Query, _: typing.Any) -> Answer:
+    def GET_tasks(self, query: Query, _: typing.Any) -> Response:
         self.check(query, *_FILTERS, "limit", "cursor", "metadata.")
         limit = self._limit(query)
         return self._page(self._filtered(query), limit)
 
-    def DELETE_tasks(self, query: Query, _: typing.Any) -> Answer:
+    def DELETE_tasks(self, query: Query, _: typing.Any) -> Response:
         self.check(query, *_FILTERS, "cursor", "all", "dry_run", "metadata.")
         for name in ("all", "dry_run"):
             if query.get(name, "true") != "true":
@@ -95,7 +95,7 @@ class SearchRoutes(Answering):
 
     # Dead letters
 
-    def GET_dead_letters(self, query: Query, _: typing.Any) -> Answer:
+    def GET_dead_letters(self, query: Query, _: typing.Any) -> Response:
         self.check(query, "queue", "task_type", "age", "error", "group", "limit", "cursor")
         limit = self._limit(query)
         names = {name: value for name, value in query.items() if name in ("queue", "task_type", "cursor")}
@@ -110,14 +110,14 @@ class SearchRoutes(Answering):
             task for task in self._filtered(names | {"status": "failed"})
             if (task.finished_at or 0) <= latest and task.error and (error == task.error["type"] or error in task.error["message"])]
 
-    def GET_dead_letters_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_dead_letters_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         if task.status != "failed":
             raise Problem("not-found", f"task {task.id} is {task.status}: it is no dead letter", id=task.id)
         return 200, task.document()
 
-    def POST_dead_letters_x_retry(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def POST_dead_letters_x_retry(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         if not task.is_open and task.status != "failed":
@@ -125,7 +125,7 @@ class SearchRoutes(Answering):
         self.retry(task)
         return 200, task.document()
 
-    def POST_dead_letters_x_purge(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def POST_dead_letters_x_purge(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         if task.status != "failed":
@@ -137,13 +137,13 @@ class SearchRoutes(Answering):
     def _no_letter(task: Task) -> Problem:
         return Problem("wrong-state", f"task {task.id} is {task.status}: it is no dead letter", id=task.id)
 
-    def POST_dead_letters_retry(self, query: Query, body: typing.Any) -> Answer:
+    def POST_dead_letters_retry(self, query: Query, body: typing.Any) -> Response:
         return self._sweep(query, body, "retried", self.retry)
 
-    def POST_dead_letters_purge(self, query: Query, body: typing.Any) -> Answer:
+    def POST_dead_letters_purge(self, query: Query, body: typing.Any) -> Response:
         return self._sweep(query, body, "purged", lambda task: setattr(task, "is_purged", True))
 
-    def _sweep(self, query: Query, body: typing.Any, action: str, do: collections.abc.Callable[[Task], object]) -> Answer:
+    def _sweep(self, query: Query, body: typing.Any, action: str, do: collections.abc.Callable[[Task], object]) -> Response:
         self.check(query)
         names, reader = ("ids", *_LETTER_FILTERS, "all"), Reader()
         if body is not None and not isinstance(body, dict):

@@ -1,18 +1,18 @@
-"""Routes of queues, schedules and workflows."""
+"""Routes for queues, schedules and workflows."""
 
 from __future__ import annotations
 
 import typing
 
-from .answering import Answer, Answering, Query
 from .explanations import REASONS, waiting
 from .fields import DAY, NAME, NAME_RULE, RETRIES, Reader, RetryPolicy, kind
 from .graphs import Graph
-from .mending import mend, new_payloads
 from .problems import JSON, NotInMemory, Problem, quoted
 from .records import NODE, STATUSES
+from .route_base import Query, Response, RouteBase
 from .schedules import Schedule
 from .submissions import Submission, is_id
+from .workflow_retries import new_payloads, retry_workflow
 from .workflows import Workflow
 
 _SETTINGS = ("paused", "max_length", "max_bytes", "max_retries", "retry", "timeout", "weight", "rate_limit", "concurrency")
@@ -20,9 +20,9 @@ _LARGEST = 2**32 - 1
 _PAGE = 1000
 
 
-class SettingRoutes(Answering):
+class SettingRoutes(RouteBase):
     def declare(self, kind: str, name: str, body: JSON) -> None:
-        """As each deploy does."""
+        """Applies one declaration of an app, as a deploy does."""
         if kind == "schedules":
             self.schedules.put(name, body)
         elif kind == "queues":
@@ -33,11 +33,11 @@ class SettingRoutes(Answering):
 
     # Queues
 
-    def GET_queues(self, _: Query, __: typing.Any) -> Answer:
+    def GET_queues(self, _: Query, __: typing.Any) -> Response:
         names = sorted({*self.ledger.queues, *(task.spec.queue for task in self.ledger.tasks.values() if task.role != "root")})
         return 200, {"queues": [self._queue(name) for name in names], "aging_seconds": 30, "overtaken_at_most_seconds": 270}
 
-    def GET_queues_x(self, name: str, _: Query, __: typing.Any) -> Answer:
+    def GET_queues_x(self, name: str, _: Query, __: typing.Any) -> Response:
         queue = next((queue for queue in self.GET_queues({}, None)[1]["queues"] if queue["name"] == name), None)
         if queue:
             return 200, queue
@@ -60,7 +60,7 @@ class SettingRoutes(Answering):
         return told | {
             "retry": told["retry"].document if told["retry"] else None, "timeout": told["timeout"] / 1000 if told["timeout"] else None}
 
-    def PATCH_queues_x(self, name: str, query: Query, body: typing.Any) -> Answer:
+    def PATCH_queues_x(self, name: str, query: Query, body: typing.Any) -> Response:
         self.check(query)
         if not NAME.fullmatch(name):
             raise Problem.at("queue", f"{NAME_RULE}, got {quoted(name)}")
@@ -110,21 +110,21 @@ class SettingRoutes(Answering):
             return self.schedules.all[name]
         raise Problem("not-found", f"there is no schedule {quoted(name)}")
 
-    def GET_schedules(self, query: Query, _: typing.Any) -> Answer:
+    def GET_schedules(self, query: Query, _: typing.Any) -> Response:
         self.check(query)
         return 200, {"schedules": [schedule.document(self.ledger.now) for _, schedule in sorted(self.schedules.all.items())]}
 
-    def GET_schedules_x(self, name: str, query: Query, _: typing.Any) -> Answer:
+    def GET_schedules_x(self, name: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
         return 200, self._schedule(name).document(self.ledger.now)
 
-    def PUT_schedules_x(self, name: str, query: Query, body: typing.Any) -> Answer:
+    def PUT_schedules_x(self, name: str, query: Query, body: typing.Any) -> Response:
         self.check(query)
         is_new = self.schedules.put(name, body)
-        # Its home has not told of it yet.
+        # A node responds before the schedule's home node has reported on it.
         return 201 if is_new else 200, self._schedule(name).document(self.ledger.now) | {"home": None}
 
-    def DELETE_schedules_x(self, name: str, query: Query, _: typing.Any) -> Answer:
+    def DELETE_schedules_x(self, name: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
         self._schedule(name)
         del self.schedules.all[name]
@@ -139,7 +139,7 @@ class SettingRoutes(Answering):
             return self.workflows.all[id.lower()]
         raise Problem("not-found", f"there is no workflow {id}", id=id)
 
-    def GET_workflows(self, query: Query, _: typing.Any) -> Answer:
+    def GET_workflows(self, query: Query, _: typing.Any) -> Response:
         others = ("cursor", "status", "text", "messages", "created_after", "created_before")
         self.check(query, "limit", *others)
         if any(name in query for name in others):
@@ -147,11 +147,11 @@ class SettingRoutes(Answering):
         found = [workflow.summary() for _, workflow in sorted(self.workflows.all.items(), reverse=True)]
         return 200, {"workflows": found[:int(query.get("limit", _PAGE))], "next_cursor": None, "missing": []}
 
-    def GET_workflows_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_workflows_x(self, id: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
         return 200, self._workflow(id).document()
 
-    def POST_workflows(self, query: Query, body: typing.Any) -> Answer:
+    def POST_workflows(self, query: Query, body: typing.Any) -> Response:
         self.check(query)
         workflow, is_repeated = self.workflows.submit(Graph(body, self.ledger.now, self.defaults))
         if is_repeated:
@@ -160,7 +160,7 @@ class SettingRoutes(Answering):
             "id": workflow.root.id, "status": "running", "node": NODE, "durability": {"level": "local", "holders": [NODE]},
             "tasks": [{"ref": ref, "id": id} for ref, id in workflow.refs.items()]}
 
-    def POST_workflows_x_tasks(self, id: str, query: Query, body: typing.Any) -> Answer:
+    def POST_workflows_x_tasks(self, id: str, query: Query, body: typing.Any) -> Response:
         workflow = self._workflow(id)
         self.check(query)
         return 202, self.extend(workflow, body)
@@ -172,15 +172,15 @@ class SettingRoutes(Answering):
         steps = sorted((step.ref, step.id) for step in workflow.steps if step.ref in named)
         return {"id": workflow.root.id, "tasks": [{"ref": ref, "id": id} for ref, id in steps]}
 
-    def POST_workflows_x_retry(self, id: str, query: Query, body: typing.Any) -> Answer:
+    def POST_workflows_x_retry(self, id: str, query: Query, body: typing.Any) -> Response:
         self.check(query)
         payloads = new_payloads(body)
         workflow = self._workflow(id)
-        mend(self.ledger, workflow, payloads)
+        retry_workflow(self.ledger, workflow, payloads)
         self.workflows.advance(workflow)
         return 202, workflow.document()
 
-    def DELETE_workflows_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def DELETE_workflows_x(self, id: str, query: Query, _: typing.Any) -> Response:
         workflow = self._workflow(id)
         self.check(query)
         if not workflow.root.is_open:

@@ -1,4 +1,4 @@
-"""Reads submitted tasks: all fields of `POST /api/tasks`."""
+"""Parses submitted tasks: all fields of `POST /api/tasks`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _FIELDS = (
     "task_type", "name", "type", "payload", "data", "priority", "queue", "max_retries", "retry", "timeout", "delay", "run_at", "expires_in",
     "expires_at", "delivery", "result_ttl", "metadata", "idempotency_window", "idempotency_key", "ordering_key", "fairness_key",
     "depends_on", "on_dependency_failure", "callback_url", "submitted_by", "unique")
-#: What the task of a schedule cannot have: each firing is a task of its own.
+#: Fields that a schedule's task cannot have, because each firing creates a separate task.
 _OF_ONE_TASK = (
     "delay", "run_at", "expires_at", "idempotency_window", "idempotency_key", "ordering_key", "depends_on", "on_dependency_failure", "unique")
 _DEPENDENCIES = 100
@@ -28,7 +28,7 @@ _CONTROLS = re.compile(r"[\0-\x1f\x7f]")
 
 NO_KEY = "there is no idempotency_key, in the body or as a header"
 
-#: What `types` and `queues` say of tasks that leave it open, by their names.
+#: Takes `types` or `queues` and a name, and returns the defaults for fields that a task omits.
 Defaults = collections.abc.Callable[[str, str], JSON]
 
 
@@ -44,15 +44,15 @@ def must_be_later(now: int) -> str:
 
 
 class Submission:
-    """One task: `spec`, and in `reader.errors` all that is wrong with it."""
+    """Parses one task into `spec`, and collects its validation errors in `reader.errors`."""
 
     def __init__(self, body: typing.Any, now: int, defaults: Defaults, *, is_scheduled: bool = False) -> None:
         self.reader = Reader()
         self.spec = Spec()
         self.now = now
-        #: Fields that were given, by which names; none: the code or the queue says it.
+        #: The fields that are set, with the name under which each was given. The name is empty for a default.
         self.met: dict[str, str] = {}
-        #: Times in milliseconds since 1970.
+        #: In Unix milliseconds.
         self.times: dict[str, int] = {}
         self.window: int | None = None
         self.unique: UniqueFields | None = None
@@ -70,10 +70,10 @@ class Submission:
         self._check_own_type(named, defaults, is_scheduled)
         if self.window is not None and self.spec.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
-        self.spec.meaning = self._meaning(body)
+        self.spec.fingerprint = self._fingerprint(body)
 
-    def _meaning(self, body: JSON) -> str:
-        """What makes two requests the same, whatever the order of their members, and whether they name defaults."""
+    def _fingerprint(self, body: JSON) -> str:
+        """Equal for equivalent requests, regardless of member order and explicit defaults."""
         if not self.times and not self.spec.unique:
             return repr(dataclasses.replace(self.spec, payload=json.dumps(json.loads(self.spec.payload), sort_keys=True)))
         values = {_ALIASES.get(name, name): value for name, value in body.items() if value is not None and name != "idempotency_key"}
@@ -197,7 +197,7 @@ class Submission:
             if "expires_at" in named and spec.depends_on:
                 reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
         elif spec.task_type == NESTED:
-            # Graphs are made of submissions.
+            # Imported here, because `graphs` imports this module.
             from .graphs import read_nested
 
             if spec.delivery == "at_most_once":
@@ -245,7 +245,7 @@ class Submission:
             if left > HORIZON * 1000:
                 reader.report(f"/{time}", f"must be within {HORIZON} seconds from now")
             elif time == "expires_at" and left <= 0 and spec.key:
-                # It may be a request of before that is sent again.
+                # It may be a retry of an earlier request, which must still find its task.
                 spec.expiry = 0
                 return
             elif time == "expires_at" and left <= 0:

@@ -1,23 +1,23 @@
-"""Routes of single tasks."""
+"""Routes for single tasks."""
 
 from __future__ import annotations
 
 import typing
 
-from .answering import Answer, Answering, Query
 from .explanations import explain
 from .fields import HORIZON, Reader, kind, rfc3339
-from .mending import new_payload
 from .problems import JSON, NotInMemory, Problem
 from .records import NODE, Task
+from .route_base import Query, Response, RouteBase
 from .submissions import Submission
+from .workflow_retries import new_payload
 
 _BATCH = 10_000
 _PAGE = 1000
 
 
-class TaskRoutes(Answering):
-    def POST_tasks(self, query: Query, body: typing.Any) -> Answer:
+class TaskRoutes(RouteBase):
+    def POST_tasks(self, query: Query, body: typing.Any) -> Response:
         self.check(query, "wait")
         submission = Submission(body, self.ledger.now, self.defaults)
         if submission.reader.errors:
@@ -37,9 +37,9 @@ class TaskRoutes(Answering):
             "id": task.id, "status": task.status, "task_type": task.spec.task_type, "queue": task.spec.queue, "priority": task.spec.priority,
             "node": NODE, "durability": {"level": "local", "holders": [NODE]}, "created_at": rfc3339(task.created_at)}
 
-    def POST_tasks_batch(self, query: Query, body: typing.Any) -> Answer:
+    def POST_tasks_batch(self, query: Query, body: typing.Any) -> Response:
         self.check(query)
-        # What is no array is the only line of some.
+        # A body that is not an array is NDJSON with a single line.
         body = body if isinstance(body, list) else [body]
         if len(body) > _BATCH:
             raise Problem("content-too-large", f"a batch may have {_BATCH} tasks; nothing was accepted")
@@ -60,7 +60,7 @@ class TaskRoutes(Answering):
             "accepted": len(results) - rejected, "rejected": rejected, "durability": "local" if rejected < len(results) else None,
             "results": results}
 
-    def GET_tasks_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         if "at" in query:
             raise NotInMemory("GET /api/tasks/ID?at=")
         self.check(query, "wait", "at")
@@ -68,13 +68,13 @@ class TaskRoutes(Answering):
         self.await_end(query, task)
         return 200, task.document()
 
-    def DELETE_tasks_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def DELETE_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         if not task.is_open:
             raise Problem("already-finished", f"task {task.id} is {task.status}: nothing is left to cancel", id=task.id)
         return 200 if self.cancel(task) else 202, task.document()
 
-    def PATCH_tasks_x(self, id: str, query: Query, body: typing.Any) -> Answer:
+    def PATCH_tasks_x(self, id: str, query: Query, body: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         reader = Reader()
@@ -96,7 +96,7 @@ class TaskRoutes(Answering):
         self.ledger.change(task, given.get("priority"), given.get("run_at"))
         return 200, task.document()
 
-    def POST_tasks_x_retry(self, id: str, query: Query, body: typing.Any) -> Answer:
+    def POST_tasks_x_retry(self, id: str, query: Query, body: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         reader = Reader()
@@ -106,7 +106,7 @@ class TaskRoutes(Answering):
         self.retry(task, payload)
         return 200, task.document()
 
-    def GET_tasks_x_parents(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_tasks_x_parents(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query, "cursor")
         if not task.spec.is_paged:
@@ -117,12 +117,12 @@ class TaskRoutes(Answering):
         parents = [parent for parent in workflow.parents(task) if parent["id"] > query.get("cursor", "")]
         return 200, {"parents": parents[:_PAGE], "next_cursor": parents[_PAGE - 1]["id"] if len(parents) > _PAGE else None}
 
-    def GET_tasks_x_events(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_tasks_x_events(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         return 200, {"id": task.id, "status": task.status, "events": task.events, "cut": 0}
 
-    def GET_tasks_x_why(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_tasks_x_why(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         return 200, explain(task, self.ledger)

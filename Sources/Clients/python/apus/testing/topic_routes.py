@@ -1,21 +1,21 @@
-"""Topics of a cluster in memory: a message becomes a task for each subscription that fits."""
+"""Topics of the in-memory cluster: a message creates a task for each matching subscription."""
 
 from __future__ import annotations
 
 import re
 import typing
 
-from .answering import Answer, Answering, Query
 from .fields import NAME, NAME_RULE, Reader, kind
 from .graphs import Graph
 from .problems import JSON, Problem, hint, pointer, quoted, written
+from .route_base import Query, Response, RouteBase
 from .submissions import Submission
 
 _TOPIC = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
 _PATTERN = re.compile(r"([\w-]+|\*|#)(\.([\w-]+|\*|#))*", re.ASCII)
 _TOPIC_RULE = "must be words of letters, digits, _ and - with dots between them, 255 bytes at most"
 _PLACE = re.compile(r"\{\{(.*?)\}\}")
-#: What the task of a subscription cannot have, and why.
+#: Fields that a subscription's task cannot have, with the reason.
 _LATER = {
     "run_at": "give delay: it counts from the message", "expires_at": "give expires_in: it counts from the message",
     "idempotency_key": "belongs to the message", "idempotency_window": "belongs to the message",
@@ -32,7 +32,7 @@ def _fits(pattern: list[str], topic: list[str]) -> bool:
 
 
 def _filled(template: typing.Any, values: JSON) -> typing.Any:
-    """With the parts of a message that it names."""
+    """Replaces the template's placeholders with values from the message."""
     if isinstance(template, dict):
         return {name: _filled(member, values) for name, member in template.items()}
     if isinstance(template, list):
@@ -59,27 +59,27 @@ def _filled(template: typing.Any, values: JSON) -> typing.Any:
     return _PLACE.sub(text, template)
 
 
-class TopicRoutes(Answering):
+class TopicRoutes(RouteBase):
     def _subscription(self, name: str) -> JSON:
         if name in self.subscriptions:
             return self.subscriptions[name]
         raise Problem("not-found", f"there is no subscription {quoted(name)}{hint(name, self.subscriptions)}")
 
-    def GET_subscriptions(self, query: Query, _: typing.Any) -> Answer:
+    def GET_subscriptions(self, query: Query, _: typing.Any) -> Response:
         self.check(query)
         return 200, {"subscriptions": [subscription for _, subscription in sorted(self.subscriptions.items())]}
 
-    def GET_subscriptions_x(self, name: str, query: Query, _: typing.Any) -> Answer:
+    def GET_subscriptions_x(self, name: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
         return 200, self._subscription(name)
 
-    def DELETE_subscriptions_x(self, name: str, query: Query, _: typing.Any) -> Answer:
+    def DELETE_subscriptions_x(self, name: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
         self._subscription(name)
         del self.subscriptions[name]
         return 204, None
 
-    def PUT_subscriptions_x(self, name: str, query: Query, body: typing.Any) -> Answer:
+    def PUT_subscriptions_x(self, name: str, query: Query, body: typing.Any) -> Response:
         self.check(query)
         if not NAME.fullmatch(name):
             raise Problem.at("subscription", f"{NAME_RULE}, got {quoted(name)}")
@@ -121,7 +121,7 @@ class TopicRoutes(Answering):
         if not reader.errors:
             self.ledger.check_types(submission.spec, "/task")
 
-    def POST_topics_x(self, topic: str, query: Query, body: typing.Any) -> Answer:
+    def POST_topics_x(self, topic: str, query: Query, body: typing.Any) -> Response:
         self.check(query)
         if not _TOPIC.fullmatch(topic) or len(topic) > 255:
             raise Problem.at("topic", f"{_TOPIC_RULE}, got {quoted(topic)}")
@@ -143,10 +143,10 @@ class TopicRoutes(Answering):
             return 200, {"id": None, "topic": topic, "tasks": []}
         keys = {name: given[name] for name in ("idempotency_key", "idempotency_window")}
         graph = Graph({"name": topic, "on_task_failure": "continue", "tasks": tasks} | keys, self.ledger.now, self.defaults, is_message=True)
-        graph.meaning = written([topic, body])
+        graph.fingerprint = written([topic, body])
         workflow, is_repeated = self.workflows.submit(graph)
-        told = [{"subscription": ref, "id": id} for ref, id in workflow.refs.items()]
-        return 200 if is_repeated else 202, {"id": workflow.root.id, "topic": topic, "tasks": told}
+        deliveries = [{"subscription": ref, "id": id} for ref, id in workflow.refs.items()]
+        return 200 if is_repeated else 202, {"id": workflow.root.id, "topic": topic, "tasks": deliveries}
 
     @staticmethod
     def _task_of(subscription: JSON, message: JSON, priority: int | None) -> JSON:

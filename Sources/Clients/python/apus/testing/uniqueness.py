@@ -1,4 +1,4 @@
-"""Reads the member `unique` of a submitted task."""
+"""Parses the member `unique` of a submitted task."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MODES = {"until": "keep", "at_most": "replace", "size": "append", "align": "app
 
 @dataclasses.dataclass
 class UniqueFields:
-    """Before the other fields of the task are known."""
+    """The parsed `unique` member, before it is checked against the task's other fields."""
 
     reader: Reader
     unique: Unique
@@ -55,7 +55,7 @@ class UniqueFields:
         return reader.seconds(value, place, DAY if name == "align" else HORIZON, allows_zero=name == "at_most")
 
     def settle(self, spec: Spec, named: set[str], now: int) -> None:
-        """Makes the task's lane of its queue, its type and its key."""
+        """Derives the task's ordering key from its queue, type and unique key."""
         reader, unique = self.reader, self.unique
         for field in ("ordering_key", "depends_on"):
             if field in named:

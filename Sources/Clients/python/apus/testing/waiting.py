@@ -1,4 +1,4 @@
-"""Tasks of a cluster in memory that take others in, that wait for a client, and whose attempts end by waiting."""
+"""Extends the ledger with unique keys, tasks that a client completes, and suspended attempts."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from .records import PAYLOAD_BYTES, SIGNAL, WAIT, Awaited, Spec, Task, Unique
 
 _AWAITED = 100
 _YEAR = HORIZON * 1000
-#: By which a signal outlasts who waits for it.
+#: How much longer a signal's task lives than the waits for it.
 _GRACE = 600_000
 
 
 class WaitingLedger(Ledger):
-    # One task per key
+    # Unique keys
 
-    def take_in(self, spec: Spec) -> Task | None:
+    def merge(self, spec: Spec) -> Task | None:
         unique, lane = spec.unique, spec.ordering_key
         if not unique or not lane:
             return None
@@ -47,7 +47,7 @@ class WaitingLedger(Ledger):
         else:
             last.spec.payload = f"{last.spec.payload[:-1]},{spec.payload[1:]}"
             last.expires = None if spec.expiry is None or last.expires is None else max(last.expires, self.now + spec.expiry)
-            self.follow(last)
+            self.schedule(last)
             if last.requests + 1 == own.size:
                 self._start(last, self.now)
         last.requests += 1
@@ -57,7 +57,7 @@ class WaitingLedger(Ledger):
         task.due = time if time > self.now else None
         if task.status != "blocked":
             task.status = "scheduled" if task.due else "pending"
-        self.follow(task)
+        self.schedule(task)
 
     def accept(self, spec: Spec, **more: object) -> Task:
         spec.depends_on = [self.signal(id[1:], spec.expiry).id if id.startswith(SIGNAL) else id for id in spec.depends_on]
@@ -85,31 +85,31 @@ class WaitingLedger(Ledger):
 
     # Tasks that a client completes
 
-    def signal(self, name: str, patience: int | None) -> Task:
-        """The task that stands for a signal. Who waits for it, or who sends it, makes it."""
-        expiry = min((_YEAR if patience is None else patience) + _GRACE, _YEAR)
+    def signal(self, name: str, wait_timeout: int | None) -> Task:
+        """The task that represents a signal. The first waiter or sender creates it."""
+        expiry = min((_YEAR if wait_timeout is None else wait_timeout) + _GRACE, _YEAR)
         spec = Spec(WAIT, queue="signals", expiry=expiry, result_ttl=7 * DAY * 1000, metadata={"signal": name},
                     ordering_key=f"\0signal/{name}", unique=Unique(name, until="end"))
-        task = self.take_in(spec) or self.accept(spec)
+        task = self.merge(spec) or self.accept(spec)
         if task.is_open and (task.expires or 0) < self.now + expiry:
             task.expires = self.now + expiry
-            self.follow(task)
+            self.schedule(task)
         return task
 
-    def go_on(self, task: Task) -> None:
+    def start_run(self, task: Task) -> None:
         """A new run looks up by name the signals that have no value yet: the task that represented one may have failed or expired."""
         for position, id in enumerate(task.spec.depends_on):
             parent = self.tasks.get(id)
             if parent and id not in task.parents and parent.spec.task_type == WAIT and parent.spec.unique:
                 current = task.spec.depends_on[position] = self.signal(parent.spec.metadata["signal"], task.spec.expiry).id
                 self.children[current].append(task.id)
-        super().go_on(task)
+        super().start_run(task)
 
-    def is_at_its_turn(self, task: Task) -> bool:
+    def has_met_dependencies(self, task: Task) -> bool:
         return self._verdict(task) == "runs"
 
-    def answer(self, task: Task, result: str | None, error: JSON | None = None) -> None:
-        """`result`: JSON; None: it fails."""
+    def resolve(self, task: Task, result: str | None, error: JSON | None = None) -> None:
+        """`result` is JSON text, or None to fail the task."""
         task.result, task.error = result, error
         if task.spec.unique and result is not None:
             self.keys["\0", task.spec.ordering_key] = "", task.id, self.now + task.spec.result_ttl
@@ -117,9 +117,9 @@ class WaitingLedger(Ledger):
 
     # Attempts that wait
 
-    def take(self, task: Task, outcome: JSON, result: str | None) -> None:
+    def apply_outcome(self, task: Task, outcome: JSON, result: str | None) -> None:
         if "wait" not in outcome or not task.is_open:
-            return super().take(task, outcome, result)
+            return super().apply_outcome(task, outcome, result)
         if task.is_cancel_requested:
             return self.end(task, "cancelled", of_attempt=True)
         wait = outcome["wait"]
@@ -139,20 +139,20 @@ class WaitingLedger(Ledger):
         task.awaited, task.awaits_any, task.error = list(awaited.values()), wait["any"], None
         task.status, task.due = "blocked" if new else "scheduled", self.now + (_YEAR if delay is None else delay)
         task.note("suspended", self.now, of_attempt=True)
-        self.follow(task)
+        self.schedule(task)
         for each in new:
             self.children[each.id].append(task.id)
             other = self.find(each.id)
             if not other or not other.is_open:
-                self._hear(task, other.outcome if other else {"id": each.id, "status": "lost", "result_bytes": 0, "error": None})
+                self._record_awaited(task, other.outcome if other else {"id": each.id, "status": "lost", "result_bytes": 0, "error": None})
 
-    def _learn(self, task: Task, parent: Task) -> None:
+    def _record_parent(self, task: Task, parent: Task) -> None:
         if task.is_suspended:
-            self._hear(task, parent.outcome)
+            self._record_awaited(task, parent.outcome)
         else:
-            super()._learn(task, parent)
+            super()._record_parent(task, parent)
 
-    def _hear(self, task: Task, outcome: JSON) -> None:
+    def _record_awaited(self, task: Task, outcome: JSON) -> None:
         for each in task.awaited if task.is_suspended else ():
             if each.is_open and each.id == outcome["id"]:
                 each.outcome, each.is_open = outcome, False

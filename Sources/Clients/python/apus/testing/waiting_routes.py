@@ -1,4 +1,4 @@
-"""Routes of tasks that a client completes: approvals, signals and files."""
+"""Routes for tasks that a client completes: approvals, signals and files."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import base64
 import json
 import typing
 
-from .answering import Answer, Answering, Query
 from .fields import DAY, HORIZON, KEY_BYTES, SIGNAL_RULE, Reader, is_signal, rfc3339
 from .problems import JSON, Problem, quoted, written
 from .records import WAIT, Spec
+from .route_base import Query, Response, RouteBase
 
 _FILE_BYTES = 12_000_000
 
@@ -22,13 +22,13 @@ def _lifetime(query: Query, default: int) -> int:
     return int(seconds)
 
 
-class WaitingRoutes(Answering):
-    def POST_tasks_x_complete(self, id: str, query: Query, body: typing.Any) -> Answer:
-        return self._answer(id, query, written(self._members(body, "result", "result").get("result")), None)
+class WaitingRoutes(RouteBase):
+    def POST_tasks_x_complete(self, id: str, query: Query, body: typing.Any) -> Response:
+        return self._resolve(id, query, written(self._members(body, "result", "result").get("result")), None)
 
-    def POST_tasks_x_fail(self, id: str, query: Query, body: typing.Any) -> Answer:
+    def POST_tasks_x_fail(self, id: str, query: Query, body: typing.Any) -> Response:
         given = self._members(body, "error", "type", "message", "retryable", "retry_after")
-        return self._answer(id, query, None, {"type": given.get("type") or "rejected", "message": given.get("message") or "", "retryable": False})
+        return self._resolve(id, query, None, {"type": given.get("type") or "rejected", "message": given.get("message") or "", "retryable": False})
 
     @staticmethod
     def _members(body: typing.Any, what: str, *names: str) -> JSON:
@@ -38,18 +38,18 @@ class WaitingRoutes(Answering):
             raise Problem.of(reader.errors, what, "nothing was done")
         return given
 
-    def _answer(self, id: str, query: Query, result: str | None, error: JSON | None) -> Answer:
+    def _resolve(self, id: str, query: Query, result: str | None, error: JSON | None) -> Response:
         task = self.task(id)
         self.check(query)
         if task.spec.task_type != WAIT:
             raise Problem("wrong-state", f"task {task.id} is run by a handler: clients end only tasks of the type {WAIT}", id=task.id)
         if is_recorded := task.is_open:
-            if not self.ledger.is_at_its_turn(task):
+            if not self.ledger.has_met_dependencies(task):
                 raise Problem("wrong-state", f"task {task.id} is not at its turn: tasks that it depends on have not ended", id=task.id)
-            self.ledger.answer(task, result, error)
+            self.ledger.resolve(task, result, error)
         return 200, {"id": task.id, "status": task.status, "recorded": is_recorded}
 
-    def POST_signals_x(self, name: str, query: Query, body: typing.Any) -> Answer:
+    def POST_signals_x(self, name: str, query: Query, body: typing.Any) -> Response:
         self.check(query, "ttl")
         seconds = _lifetime(query, 7 * DAY)
         if not is_signal(name):
@@ -57,9 +57,9 @@ class WaitingRoutes(Answering):
         task = self.ledger.signal(name, 0)
         if task.is_open:
             task.spec.result_ttl = seconds * 1000
-        return self._answer(task.id, {}, written(body), None)
+        return self._resolve(task.id, {}, written(body), None)
 
-    def POST_files(self, query: Query, content: bytes) -> Answer:
+    def POST_files(self, query: Query, content: bytes) -> Response:
         self.check(query, "name", "ttl")
         seconds, name = _lifetime(query, DAY), query.get("name")
         if name is not None and not 1 <= len(name.encode()) <= KEY_BYTES:
@@ -67,11 +67,11 @@ class WaitingRoutes(Answering):
         if len(content) > _FILE_BYTES:
             raise Problem("content-too-large", f"the body may have {_FILE_BYTES} bytes")
         task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}))
-        self.ledger.answer(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
+        self.ledger.resolve(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
         return 201, {
             "id": task.id, "bytes": len(content), "content_type": self.content_type, "expires_at": rfc3339(self.ledger.now + task.spec.result_ttl)}
 
-    def GET_files_x(self, id: str, query: Query, _: typing.Any) -> Answer:
+    def GET_files_x(self, id: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
         task = self.ledger.tasks.get(id.lower())
         file = json.loads(task.result) if task and task.result else None

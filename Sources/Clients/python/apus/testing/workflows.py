@@ -1,4 +1,4 @@
-"""What follows in workflows when one of their tasks ends, and how nodes show them."""
+"""Advances workflows when their tasks end, and renders them as a node does."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .waiting import WaitingLedger
 
 _LEAVES = 100
 _TASKS = 1000
-#: Steps of each group that the document of a workflow has, and in which order they are chosen.
+#: How many steps of each group a workflow's document shows, and the order in which they are selected.
 _SHOWN = 20
 _URGENCY = {"failed": 0, "expired": 0, "processing": 1, "blocked": 2, "scheduled": 2, "pending": 2, "cancelled": 3, "completed": 4}
 
@@ -31,16 +31,16 @@ class Workflow:
     name: str | None
     on_task_failure: str
     callbacks: dict[str, Spec]
-    #: In the order in which they came.
+    #: In submission order.
     tasks: list[Task] = dataclasses.field(default_factory=list)
-    #: In the order in which they ended: all of that may be at one moment.
+    #: In the order in which they ended, which their timestamps may not show.
     ended: list[Task] = dataclasses.field(default_factory=list)
     failed_by: Task | None = None
-    #: By groups: their steps, those whose end is not told yet, and one that has ended without success.
+    #: By group: its steps, the ids of those whose end has not been processed, and the first one that did not complete.
     groups: dict[str, list[Task]] = dataclasses.field(default_factory=dict)
     open: dict[str, set[str]] = dataclasses.field(default_factory=dict)
     broken: dict[str, Task] = dataclasses.field(default_factory=dict)
-    #: Its steps are the tasks of a message, of which each is run again by itself.
+    #: Its steps are the deliveries of a topic message, which are retried individually.
     is_message: bool = False
     #: The step that added each step, by id.
     added_by: dict[str, str] = dataclasses.field(default_factory=dict)
@@ -69,7 +69,7 @@ class Workflow:
         return "paused" if self.on_task_failure == "pause" and not any(step.is_open for step in self.steps) else "running"
 
     def parents(self, task: Task) -> list[JSON]:
-        """The steps of the group that a task has waited for. Of a callback: all steps that no other one waits for."""
+        """The steps of the group that the task waited for. For a callback, all steps without dependents."""
         if task.spec.after_group:
             steps = self.groups.get(task.spec.after_group, [])
         else:
@@ -112,15 +112,15 @@ class Workflows:
         self.all: dict[str, Workflow] = {}
         #: The workflow that an `apus.workflow` task has started and not yet completed, by its id and payload.
         self.nested: dict[tuple[str, str], Workflow] = {}
-        ledger.on_told = self._follow_end
+        ledger.on_ended = self._follow_end
 
     def submit(self, graph: Graph) -> tuple[Workflow, bool]:
-        """The workflow, and whether it was there before."""
+        """Returns the workflow, and whether the request was a duplicate."""
         self._check(graph.steps, graph.callbacks)
         known = self.ledger.bound((graph.key or "", None))
         if known:
-            meaning, id, _ = known
-            if meaning != graph.meaning or id not in self.all:
+            fingerprint, id, _ = known
+            if fingerprint != graph.fingerprint or id not in self.all:
                 raise Problem(
                     "key-conflict", f"this idempotency key was used for another request: task {id}; nothing was accepted. Use a new key for "
                     "a new task", id=id)
@@ -131,7 +131,7 @@ class Workflows:
         root = self.ledger.accept(Spec("workflow", metadata=metadata, result_ttl=ttl, key=graph.key), id=id, workflow=id, role="root")
         workflow = self.all[id] = Workflow(root, graph.name, graph.on_task_failure, graph.callbacks, is_message=graph.is_message)
         if graph.key:
-            self.ledger.keys[graph.key, None] = graph.meaning, id, self.ledger.now + (graph.window or root.spec.window)
+            self.ledger.keys[graph.key, None] = graph.fingerprint, id, self.ledger.now + (graph.window or root.spec.window)
         self._add(workflow, graph.steps)
         return workflow, False
 
@@ -145,7 +145,7 @@ class Workflows:
                 workflow.added_by |= {step.id: graph.added_by for step in workflow.tasks[count:count + len(graph.steps)]}
         gate = self.ledger.tasks.get(workflow.refs.get(GATE, ""))
         if graph.is_last and gate and gate.is_open:
-            self.ledger.answer(gate, "null")
+            self.ledger.resolve(gate, "null")
 
     @staticmethod
     def _check_room(workflow: Workflow, steps: list[Step]) -> None:
@@ -186,7 +186,7 @@ class Workflows:
         workflow.root.is_cancel_requested = True
         self.advance(workflow)
 
-    # What follows
+    # Advancing
 
     def _follow_end(self, task: Task) -> None:
         inner = self.all.get(task.awaited[-1].id) if task.spec.task_type == NESTED and task.awaited else None
@@ -199,13 +199,13 @@ class Workflows:
         if group := task.spec.group:
             workflow.open[group].discard(task.id)
             is_first_failure = task.status != "completed" and workflow.broken.setdefault(group, task) is task
-            # Nothing else follows, and a look at all steps for each of them would take long.
+            # Nothing else can change, and scanning all steps for each group member would take quadratic time.
             if workflow.open[group] and not is_first_failure:
                 return
         self.advance(workflow)
 
     def advance(self, workflow: Workflow) -> None:
-        """Decides what is next; whatever ends by that comes here again."""
+        """Takes the workflow's next action. Each task that ends as a result calls this again."""
         root, steps = workflow.root, workflow.steps
         if not root.is_open:
             return
@@ -228,10 +228,10 @@ class Workflows:
             self._end(workflow, failed, has_failed=has_failed)
 
     def _join(self, workflow: Workflow) -> bool:
-        """Releases, or ends, the steps whose groups have ended. True: one has ended, whose end is looked at by itself."""
+        """Releases or ends the steps whose groups have ended. Returns True if it ended one, which advances the workflow again."""
         gate = next((step for step in workflow.steps if step.ref == GATE and step.status != "completed"), None)
         for step in workflow.steps:
-            if not step.awaits_group or not self.ledger.is_at_its_turn(step):
+            if not step.awaits_group or not self.ledger.has_met_dependencies(step):
                 continue
             group, policy = step.spec.after_group or "", step.spec.on_group_failure
             failure = gate if gate and not gate.is_open else None if policy == "run" else workflow.broken.get(group)
@@ -246,7 +246,7 @@ class Workflows:
 
     @staticmethod
     def _tolerated(steps: list[Task]) -> set[str]:
-        """Steps whose failure is none: all that depends on them needs only some of its parents, or is tolerated itself."""
+        """The steps that may fail, because each of their dependents needs only some of its parents or may fail itself."""
         if not any(step.spec.needed for step in steps):
             return set()
         children: dict[str, list[Task]] = {}
@@ -255,14 +255,14 @@ class Workflows:
                 children.setdefault(parent, []).append(step)
         tolerated: set[str] = set()
         for group in {step.spec.after_group for step in steps if step.spec.after_group}:
-            if all(step.spec.patience is not None and step.spec.on_group_failure == "run" for step in steps if step.spec.after_group == group):
+            if all(step.spec.wait_timeout is not None and step.spec.on_group_failure == "run" for step in steps if step.spec.after_group == group):
                 tolerated |= {step.id for step in steps if step.spec.group == group}
         while more := {id for id, mine in children.items() if all(step.spec.needed or step.id in tolerated for step in mine)} - tolerated:
             tolerated |= more
         return tolerated
 
     def _compensate(self, workflow: Workflow) -> bool:
-        """Whether all is undone: one after the other, what completed last first."""
+        """Runs the compensations one at a time, in reverse order of completion. Returns whether all have ended."""
         undone = {task.undoes: task for task in workflow.tasks if task.role == "compensation"}
         for step in reversed(workflow.ended):
             if step.role != "step" or step.status != "completed" or not step.compensation:
@@ -275,7 +275,7 @@ class Workflows:
         return True
 
     def _call_back(self, workflow: Workflow, *, has_failed: bool) -> bool:
-        """Whether all callbacks have ended."""
+        """Enqueues the callbacks, and returns whether all have ended."""
         fitting = ["always", "on_failure" if has_failed else "on_success"]
         known = {task.ref: task for task in workflow.tasks if task.role == "callback"}
         single = [step for step in workflow.steps if not step.spec.group]

@@ -1,4 +1,4 @@
-"""Runs again what has not completed in a workflow of a cluster in memory."""
+"""Retries the steps of an in-memory workflow that did not complete."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from .problems import Problem, written
 from .records import PAYLOAD_BYTES, WAIT, Task
 from .workflows import Workflow
 
-_MENDS = 100
+_MAX_RETRIES = 100
 _PAYLOADS = 100
 
 
 def new_payload(body: typing.Any, reader: Reader, place: str = "") -> str | None:
-    """JSON; None: the task keeps its own."""
+    """The replacement payload as JSON text, or None to keep the current one."""
     text = None
     if reader.a(dict, body, place, 'an object with "payload"', or_null=False):
         for _, value, inner in reader.members(body, ["payload"], place):
@@ -25,7 +25,7 @@ def new_payload(body: typing.Any, reader: Reader, place: str = "") -> str | None
 
 
 def new_payloads(body: typing.Any) -> dict[str, str]:
-    """By refs."""
+    """The replacement payloads by ref."""
     reader = Reader()
     payloads: dict[str, str] = {}
     for _, steps, place in reader.members(body, ["tasks"]) if reader.a(dict, body, "", 'an object with "tasks"') else ():
@@ -38,15 +38,15 @@ def new_payloads(body: typing.Any) -> dict[str, str]:
     return payloads
 
 
-def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str], *, is_nested: bool = False) -> None:
+def retry_workflow(ledger: Ledger, workflow: Workflow, payloads: dict[str, str], *, is_nested: bool = False) -> None:
     root, steps = workflow.root, workflow.steps
     failed = {step.ref: step for step in steps if not step.is_open and step.status != "completed"}
     if not root.is_open and root.status != "failed" and not (is_nested and root.status == "cancelled"):
         raise Problem("already-finished", f"workflow {root.id} is {root.status}: submit it again", id=root.id)
     if root.is_open and (not failed or workflow.status not in ("running", "paused")):
         raise Problem("wrong-state", f"workflow {root.id} has no failed step, or is undoing its steps: ask when it has ended", id=root.id)
-    if root.run > _MENDS:
-        raise Problem("wrong-state", f"workflow {root.id} was retried {_MENDS} times: submit it again", id=root.id)
+    if root.run > _MAX_RETRIES:
+        raise Problem("wrong-state", f"workflow {root.id} was retried {_MAX_RETRIES} times: submit it again", id=root.id)
     if payloads.keys() - failed.keys():
         raise Problem.at("/tasks", "names a step that the workflow does not have, or that has not failed")
     for ref, payload in payloads.items():
@@ -66,9 +66,9 @@ def mend(ledger: Ledger, workflow: Workflow, payloads: dict[str, str], *, is_nes
         task.parents = {id: end for id, end in task.parents.items() if id not in ids}
         if task.spec.group:
             workflow.open[task.spec.group].add(task.id)
-    # None hears of an earlier end of another one.
+    # All steps are reset before any starts, so that none sees another's outcome from the previous run.
     for step in again:
-        ledger.go_on(step)
+        ledger.start_run(step)
 
 
 def _reset(ledger: Ledger, task: Task) -> None:
@@ -81,11 +81,11 @@ def _reset(ledger: Ledger, task: Task) -> None:
         task.due = task.created_at + task.spec.delay if task.created_at + task.spec.delay > ledger.now else None
         if not has_expired:
             task.expires, task.spec.expiry = expires, expiry
-            ledger.follow(task)
+            ledger.schedule(task)
 
 
 def _undone(workflow: Workflow) -> set[str]:
-    """The steps that a compensation has undone, and all that came after these."""
+    """The steps that a compensation has undone, and all their descendants."""
     children: dict[str, list[Task]] = {}
     for step in workflow.steps:
         members = [member.id for member in workflow.groups.get(step.spec.after_group or "", [])]

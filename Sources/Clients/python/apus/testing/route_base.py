@@ -1,41 +1,41 @@
-"""What the routes of a cluster in memory share."""
+"""State and helpers that the routes of the in-memory cluster share."""
 
 from __future__ import annotations
 
 import collections.abc
 import typing
 
-from .mending import mend
 from .problems import JSON, Problem, hint, quoted
 from .records import Task
 from .schedules import Schedules
 from .submissions import is_id
 from .waiting import WaitingLedger
+from .workflow_retries import retry_workflow
 from .workflows import Workflows
 
-Answer = tuple[int, typing.Any]
+Response = tuple[int, typing.Any]
 Query = dict[str, str]
 _WAIT = 60
 
 
-class Answering:
+class RouteBase:
     """A route is a method called `METHOD_part_part`, in which `x` stands for a parameter."""
 
     def __init__(self, ledger: WaitingLedger, stop: collections.abc.Callable[[Task], None]) -> None:
         self.ledger = ledger
-        #: Tells a handler that runs that nobody needs it any more.
+        #: Tells a running handler that its task was cancelled.
         self.stop = stop
         self.workflows = Workflows(ledger)
         self.schedules = Schedules(ledger, self.defaults)
         self.types: dict[str, JSON] = {}
         self.subscriptions: dict[str, JSON] = {}
-        #: For whose end the request wants to wait.
+        #: The task whose end the current request waits for.
         self.awaited: Task | None = None
-        #: Of the request.
+        #: The content type of the current request.
         self.content_type = ""
 
     def defaults(self, kind: str, name: str) -> JSON:
-        """What is said of tasks that leave it open: of `types` by the code, of `queues` by their settings."""
+        """The defaults for omitted task fields: from the code for `types`, and from the settings for `queues`."""
         if kind == "types":
             return self.types.get(name, {})
         settings = self.ledger.queues.get(name, {})
@@ -43,7 +43,7 @@ class Answering:
 
     @staticmethod
     def check(query: Query, *names: str) -> None:
-        """`names`: the parameters that there are; one with a full stop at its end stands for all that begin with it."""
+        """Rejects query parameters that are not in `names`. A name that ends with a dot is a prefix."""
         for name in query:
             if name not in names and not any(name.startswith(known) for known in names if known.endswith(".")):
                 raise Problem.at(f"?{name}", "unknown parameter" + hint(name, [known for known in names if not known.endswith(".")]))
@@ -62,7 +62,7 @@ class Answering:
         raise Problem("not-found", f"no task {id}; it never was, or its result was deleted long ago", id=id)
 
     def await_end(self, query: Query, task: Task) -> None:
-        """Says that the answer has time until then, if that is wanted."""
+        """Marks the request as waiting for the task, if it has `?wait`."""
         text = query.get("wait", "0")
         try:
             seconds = float(text)
@@ -74,7 +74,7 @@ class Answering:
             self.awaited = task
 
     def cancel(self, task: Task) -> bool:
-        """False: it runs, and was asked to stop."""
+        """Returns False if the task is running and has only been asked to stop."""
         if task.role == "root":
             self.workflows.cancel(self.workflows.all[task.id])
             return False
@@ -88,7 +88,7 @@ class Answering:
         is_failed_step = task.role == "step" and not task.is_open and task.status != "completed"
         if workflow and is_failed_step and not workflow.is_message and (
                 workflow.status == "failed" or workflow.on_task_failure == "pause" and workflow.status in ("running", "paused")):
-            mend(self.ledger, workflow, {task.ref: payload} if payload else {})
+            retry_workflow(self.ledger, workflow, {task.ref: payload} if payload else {})
             return self.workflows.advance(workflow)
         if workflow and (task.role == "root" or workflow.root.is_open):
             raise Problem("wrong-state", f"task {task.id} is a workflow, or a step that cannot be changed without its workflow: "
