@@ -88,7 +88,7 @@ def test_a_replay_returns_the_same_values_as_the_first_attempt(cluster):
         return Receipt(amount, lines)
 
     class Clock:
-        def __call__(self) -> "datetime.date":
+        def __call__(self, zone: "OnlyForTypeCheckers" = None) -> "datetime.date":  # noqa: F821
             return datetime.date(2030, 1, 31)
 
     def body():

@@ -170,8 +170,9 @@ class _StepCall:
     def _permanent_errors(self) -> collections.abc.Iterator[None]:
         try:
             yield
-        except (TypeError, NotJSON) as error:
-            raise Failure(f"step {self.name!r} cannot save its result: {current_codec().redact(error)}",
+        except TypeError as error:
+            hint = ". Return JSON, or give the function a return annotation" if isinstance(error, NotJSON) else ""
+            raise Failure(f"step {self.name!r} cannot save its result: {current_codec().redact(error)}{hint}",
                           type="invalid_step_result", retryable=False) from None
 
 
