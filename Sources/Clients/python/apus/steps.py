@@ -102,6 +102,8 @@ async def asleep(name: str, seconds: Duration) -> None:
     with store.marked_running(name):
         is_ahead = await asyncio.to_thread(_start_sleep, context, store, name, duration)
     if is_ahead:
+        # Lets sibling coroutines reach their first step: the thread above may have finished without a turn of the loop.
+        await asyncio.sleep(_STEP_POLL_SECONDS)
         # A sleep inside a step would wait for that step.
         while store.running and not active_step.get():  # noqa: ASYNC110  Steps also run in other threads.
             await asyncio.sleep(_STEP_POLL_SECONDS)
