@@ -92,7 +92,7 @@ def test_a_replay_returns_the_same_values_as_the_first_attempt(cluster):
             return datetime.date(2030, 1, 31)
 
     def body():
-        mutable = apus.step("untyped", lambda: {1: (2, 3)})
+        mutable = apus.step("untyped", lambda: {"1": (2, 3)})
         observed.append([
             apus.step("charge", charge, decimal.Decimal("1.50"), lines=(1, 2)), f"{mutable}",
             apus.step("partial", functools.partial(charge, decimal.Decimal(2)), lines=()),
