@@ -21,17 +21,19 @@ BUILD_TIMEOUT_SECONDS = 3600
 WAITING_TARGETS = {"EventLoop", "Sealing", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
 FIRST_TIER_SUITES = {"AnyNode", "Stealing", "Crash", "Restart", "CommandLineVerbs", "ReadmeCommands", "DocumentedLayout"}
-#: The files of `Tests/Python` in the second tier: they need a database server, build packages, or mainly test the server.
+#: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
 SECOND_TIER_PYTHON = {
     "test_outbox", "test_backup", "test_causes", "test_large_workflows", "test_packages", "test_past", "test_progress", "test_seeing", "test_tls",
-    "test_operations", "test_combinations",
+    "test_operations", "test_combinations", "test_outbox_drivers", "test_relay_database", "test_examples", "test_flask", "test_django_app",
+    "test_django_backend", "test_django_connections", "test_django_example", "test_django_test_cases", "test_declare_checks", "test_steps_crashes",
+    "test_testing_django",
 }
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
 #: The files of `Tests/Python` that also run under those versions.
 PORTABLE_PYTHON = (
     "worker_matrix", "isolation", "logging", "released", "async", "hooks", "forks", "failures", "causes", "interrupting", "typed", "typed_calls",
-    "codec", "testing", "waiting_both",
+    "codec", "testing", "waiting_both", "round_trip", "task_definitions", "version_skew", "steps", "testing_async", "django_backend",
 )
 PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Suites and files that assert how long something takes.

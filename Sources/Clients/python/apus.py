@@ -32,6 +32,7 @@ import collections.abc
 import concurrent.futures
 import contextlib
 import contextvars
+import copy
 import dataclasses
 import datetime
 import decimal
@@ -39,6 +40,7 @@ import difflib
 import enum
 import fnmatch
 import functools
+import hashlib
 import importlib
 import inspect
 import json
@@ -2081,6 +2083,92 @@ class Codec(PlainCodec):
         return "a value does not match its annotation; see the worker's log, because a codec hides values from nodes"
 
 
+# apus/checkpoints.py
+
+STEPS_MEMBER = "apus:steps"
+_WAITS_MEMBER = "apus:waits"
+_WRAPPED_MEMBER = "apus:checkpoint"
+
+
+def wait_key(kind: str, name: str) -> str:
+    """Identifies a signal or task by a digest, because the checkpoint may have to hold 100 of them."""
+    return hashlib.sha256(f"{kind}/{name}".encode(errors="replace")).hexdigest()[:10]
+
+
+class WaitCounter:
+    """Distinguishes a replayed call of `wait` that has timed out from a new call for the same signal or task.
+
+    Nodes report only that a signal was awaited and has no value, not by how many calls. So the calls are counted: the first `finished`
+    calls of an attempt are replays, and the next one suspends the task. An entry in `awaited` implies a count of one. Only other counts
+    are stored, so a function that waits once per signal leaves its checkpoint untouched.
+    """
+
+    def __init__(self, unresolved: collections.abc.Iterable[str] = (), stored: dict[str, int] | None = None) -> None:
+        # A manual retry removes the unresolved entries from `awaited`, which invalidates their stored counts.
+        self.finished = {key: (stored or {}).get(key, 1) for key in unresolved}
+        self.reached: collections.Counter[str] = collections.Counter()
+        self.was_stored = bool(stored)
+
+    def is_replay(self, keys: list[str]) -> bool:
+        return all(self.reached[key] < self.finished.get(key, 0) for key in keys)
+
+    def counts_after_suspending(self, keys: list[str]) -> dict[str, int]:
+        return {key: self.reached[key] + 1 for key in keys}
+
+    def forget(self, keys: list[str]) -> None:
+        """Removes calls that later attempts will skip, because they were inside a completed step or loop iteration."""
+        self.reached.subtract(keys)
+        for key in keys:
+            # A wait with `any` may have returned without ever suspending.
+            if self.finished.get(key, 0) > self.reached[key]:
+                self.finished[key] -= 1
+
+    def attach(self, checkpoint: typing.Any, changes: dict[str, int]) -> typing.Any:
+        counts = {key: count for key, count in (self.finished | changes).items() if count != 1}
+        if not counts:
+            return checkpoint
+        return (checkpoint if isinstance(checkpoint, dict) else {_WRAPPED_MEMBER: checkpoint}) | {_WAITS_MEMBER: counts}
+
+
+def detach_wait_counts(checkpoint: typing.Any) -> tuple[typing.Any, dict[str, int]]:
+    """The inverse of `WaitCounter.attach`."""
+    if not isinstance(checkpoint, dict) or _WAITS_MEMBER not in checkpoint:
+        return checkpoint, {}
+    rest = {name: value for name, value in checkpoint.items() if name != _WAITS_MEMBER}
+    return rest.get(_WRAPPED_MEMBER, rest), checkpoint[_WAITS_MEMBER]
+
+
+@dataclasses.dataclass
+class AttemptState:
+    """The mutable part of a `Context`."""
+
+    is_restored: bool = False
+    #: The attempt has ended with an exception, although threads or coroutines that it started may still be running.
+    is_aborted: bool = False
+    #: The latest value of `save`, or else the one that the attempt started with.
+    saved: typing.Any = None
+    waits: WaitCounter = dataclasses.field(default_factory=WaitCounter)
+    #: Raised by a wait or a sleep. No step starts afterwards.
+    suspension: Later | None = None
+    #: The task is suspended even if the function catches `suspension` and returns.
+    is_suspension_binding: bool = False
+    steps: StepStore | None = None
+    #: Guards `steps` and its names, because steps may start in several threads.
+    lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
+    #: The `sums` of each `resume` loop so far.
+    sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
+    is_in_loop: bool = False
+    #: The last loop that completed an iteration.
+    position: LoopPosition | None = None
+    #: The keys of the waits in the current iteration.
+    loop_waits: list[str] = dataclasses.field(default_factory=list)
+
+    def reject_steps(self, function: str) -> None:
+        if self.steps:
+            raise RuntimeError(f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the "
+                               "value from a step instead")
+
+
 # apus/progress.py
 
 class ProgressSink(typing.Protocol):
@@ -2157,6 +2245,164 @@ class LeaseHandle:
         return True
 
 
+# apus/step_store.py
+
+#: Still fits into one file after a codec has added a third for base64.
+MAX_STEP_BYTES = 8 << 20
+STEP_FILE_SECONDS = 30 * 86_400
+_INLINE_STEP_BYTES = 3 << 10
+_FILE_MEMBER = "apus:file"
+
+
+class StepStore:
+    """The step results of one task, as JSON by step name.
+
+    The latest results are in the checkpoint. When that exceeds 3 KiB, they move to a new file, which links to the previous file. Each
+    result is therefore uploaded once, and the checkpoint has a constant size:
+
+        checkpoint: {"apus:steps": {NAME: RESULT}, "apus:file": {"id": ID, "expires": UNIX_SECONDS}}
+        file:       {"steps": {NAME: RESULT}, "previous": ID or null}
+
+    `expires` belongs to the file that expires first. Nodes cannot extend a file's `ttl`, so the whole chain is uploaded again when less
+    than half of `STEP_FILE_SECONDS` would remain after a suspension.
+
+    `add` and `get` never block. The other methods send requests under a lock, so coroutines call them in a thread.
+    """
+
+    def __init__(self, context: Context, checkpoint: dict[str, typing.Any]) -> None:
+        self._context = context
+        self._lock = threading.Lock()
+        self._results = {name: to_json(value) for name, value in checkpoint.get(STEPS_MEMBER, {}).items()}
+        #: Names that are in no file yet, in the order of completion.
+        self._inline = list(self._results)
+        self._unsaved: set[str] = set()
+        self._file: dict[str, typing.Any] | None = checkpoint.get(_FILE_MEMBER)
+        self.is_loaded = self._file is None
+        #: The names that this attempt has used, and those of the steps that are running.
+        self.used: set[str] = set()
+        self.running: set[str] = set()
+        #: When the sleeps that this attempt has reached will end, in Unix milliseconds.
+        self.sleep_ends: list[int] = []
+
+    @property
+    def has_files(self) -> bool:
+        return self._file is not None
+
+    @contextlib.contextmanager
+    def marked_running(self, name: str) -> collections.abc.Iterator[None]:
+        try:
+            self.running.add(name)
+            yield
+        finally:
+            self.running.discard(name)
+
+    def get(self, name: str) -> bytes | None:
+        return self._results.get(name)
+
+    def add(self, name: str, result: bytes) -> None:
+        self._results[name] = result
+        self._inline.append(name)
+        self._unsaved.add(name)
+
+    def load(self, name: str) -> None:
+        """Downloads the files. `name` is the step that needs them."""
+        with self._lock, _storage_errors(f"step {name!r} cannot read the results of earlier steps"):
+            self._download()
+
+    def save(self, name: str) -> None:
+        """Returns once the result of `name` is durable. One request covers all results added so far, so concurrent steps share it."""
+        with self._lock, _storage_errors(f"the result of step {name!r} cannot be saved"):
+            if name in self._unsaved:
+                names = set(self._unsaved)
+                self._context._save(self._checkpoint(0))
+                self._unsaved -= names
+
+    def checkpoint_for_suspension(self, seconds: float) -> dict[str, typing.Any]:
+        """A checkpoint whose files outlive a suspension of that length."""
+        with self._lock, _storage_errors("the results of the steps cannot be kept for the wait"):
+            return self._checkpoint(seconds)
+
+    def _checkpoint(self, idle_seconds: float) -> dict[str, typing.Any]:
+        if not self._context._lease:
+            # `Worker.call` runs a function without a cluster.
+            return self._document([])
+        ttl = min(STEP_FILE_SECONDS + idle_seconds, MAX_WAIT_SECONDS)
+        needed_until = self._context._now() + min(idle_seconds + STEP_FILE_SECONDS / 2, MAX_WAIT_SECONDS)
+        if self._file and self._file["expires"] < needed_until:
+            self._download()
+            inline = len(self._inline)
+            self._file = self._upload(list(self._results), None, ttl)
+            del self._inline[:inline]
+        # Other threads may append to `_inline` meanwhile.
+        names = list(self._inline)
+        if names and not self._fits_inline(names):
+            self._file = self._upload(names, self._file, ttl)
+            del self._inline[:len(names)]
+            names = []
+        return self._document(names)
+
+    def _document(self, names: list[str]) -> dict[str, typing.Any]:
+        return {STEPS_MEMBER: self._values(names)} | ({_FILE_MEMBER: self._file} if self._file else {})
+
+    def _values(self, names: list[str]) -> dict[str, typing.Any]:
+        return {name: json.loads(self._results[name]) for name in names}
+
+    def _fits_inline(self, names: list[str]) -> bool:
+        return len(to_json(self._context._encode(self._document(names), {}))) <= _INLINE_STEP_BYTES
+
+    @property
+    def _client(self) -> Client:
+        return typing.cast("Client", self._context._client)
+
+    def _upload(self, names: list[str], previous: dict[str, typing.Any] | None, ttl: float) -> dict[str, typing.Any] | None:
+        """Appends the results to the chain that ends with `previous`, and returns the new end."""
+        context = self._context
+        for batch in self._batches(names):
+            document = {"steps": self._values(batch), "previous": previous and previous["id"]}
+            content = to_json(current_codec().write(context.task_type, document, "steps"))
+            expires = int(context._now() + ttl)
+            id = self._client.upload(content, name=f"steps-{context.id}.json", ttl=ttl)
+            previous = {"id": id, "expires": min(expires, previous["expires"]) if previous else expires}
+        return previous
+
+    def _batches(self, names: list[str]) -> list[list[str]]:
+        batches: list[list[str]] = []
+        free = 0
+        for name in names:
+            size = len(to_json(name)) + len(self._results[name]) + len(":,")
+            if size > free:
+                batches.append([])
+                free = MAX_STEP_BYTES
+            batches[-1].append(name)
+            free -= size
+        return batches
+
+    def _download(self) -> None:
+        id = self._file["id"] if self._file and not self.is_loaded else None
+        while id:
+            self._context.check()
+            document = current_codec().decoded(json.loads(self._client.download(id)), "file of step results")
+            self._results.update({name: to_json(value) for name, value in document["steps"].items()})
+            id = document["previous"]
+        self.is_loaded = True
+
+
+@contextlib.contextmanager
+def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
+    """Raises `Failure`, so that the task's `final` cannot turn a temporary outage into a dead letter."""
+    try:
+        yield
+    except Unavailable as error:
+        raise Failure(f"{problem}: {error}", type="step_storage_unavailable") from None
+    except Refused as error:
+        if error.status in (404, 410):
+            raise Failure(f"{problem}: their file has expired or is lost ({error}). Submit the task again", type="steps_lost",
+                          retryable=False) from None
+        hint = ". Results beyond 3 KiB in total are stored in files: return less, or give the worker a token without patterns"
+        raise Failure(f"{problem}: {error}{hint if error.status == 403 else ''}", type="step_storage_refused",
+                      retryable=error.status not in (400, 403, 413, 422)) from None
+
+
 # apus/version.py
 
 __version__ = "1.3.0"
@@ -2195,10 +2441,10 @@ def submission_headers(task_types: collections.abc.Iterable[str], *, are_declare
 # apus/context.py
 
 class Later(BaseException):
-    """Raised by a handler: "not yet". Its slot is free, no retry is used, and the function begins anew after `seconds`.
+    """Raise it to suspend the task: the slot is freed, no retry is used, and the function starts again after `seconds`.
 
-    With `signal` or `task` it begins when these have come, and after `seconds` at the latest; see `Context.wait`. It is no `Exception`, so
-    `except Exception` lets it pass.
+    With `signal` or `task`, it starts again when those have arrived, or after `seconds` at the latest; see `Context.wait`.
+    It is not an `Exception`, so `except Exception` does not catch it.
     """
 
     def __init__(
@@ -2208,93 +2454,116 @@ class Later(BaseException):
         signals, tasks = as_list(signal), option_to_json(as_list(task))
         if seconds is None and not signals and not tasks:
             raise TypeError("apus.Later needs seconds, a signal or a task, as in apus.Later(300)")
-        #: As nodes get it.
+        #: The member `wait` of the attempt's outcome.
         self._wait: dict[str, typing.Any] = {"signals": signals, "tasks": tasks, "any": any}
+        #: Changes to the `WaitCounter` that apply only if this exception ends the attempt.
+        self._wait_counts: dict[str, int] = {}
         if seconds is not None:
-            # A moment that is past means: at once.
             self._wait["seconds"] = max(0, option_to_json(seconds))
         to_json(self._wait, "apus.Later")
-        # A node would refuse these when the function has ended, and nobody would see the line.
+        # A node would reject these only after the function has ended, when the traceback is gone.
         if self._wait.get("seconds", 0) > MAX_WAIT_SECONDS or len(signals) + len(tasks) > MAX_AWAITED:
-            raise ValueError(f"an attempt may wait for a year, and for {MAX_AWAITED} signals and tasks")
+            raise ValueError(f"an attempt can wait for at most a year, and for at most {MAX_AWAITED} signals and tasks")
         for name in signals:
             if not isinstance(name, str) or not 1 <= len(name.encode()) <= MAX_SIGNAL_NAME_BYTES or re.search(r"[\0-\x1f\x7f]", name):
-                raise ValueError(f"the name of a signal has 1 to {MAX_SIGNAL_NAME_BYTES} bytes without control characters, got {name!r:.80}")
+                raise ValueError(f"a signal name must have 1 to {MAX_SIGNAL_NAME_BYTES} bytes and no control characters, got {name!r:.80}")
         super().__init__(seconds)
 
 
 @dataclasses.dataclass(frozen=True)
+class RunningStep:
+    key: str
+    #: The keys of the waits inside the step.
+    waits: list[str] = dataclasses.field(default_factory=list)
+
+
+active_step: contextvars.ContextVar[RunningStep | None] = contextvars.ContextVar("apus.step", default=None)
+
+
+@dataclasses.dataclass(frozen=True)
 class Context:
-    """What a handler may know of its attempt: it is given to its second parameter, if it has one."""
+    """The running attempt. It is available as `apus.current`, and as the second parameter of a raw handler."""
 
     id: str
     task_type: str
     queue: str
-    #: 1 is the first.
+    #: Starts at 1.
     attempt: int
-    #: Greater in each later attempt: for systems that can refuse what is older.
+    #: A fencing token, which is greater in each later attempt.
     token: str
-    #: By `time.monotonic()`.
+    #: When the attempt times out, on the clock of `time.monotonic()`.
     deadline: float
     metadata: dict[str, str]
-    #: How the tasks ended that this one has waited for.
+    #: The outcomes of the tasks that this one depends on.
     parents: list[dict[str, typing.Any]]
-    #: What an earlier attempt has left by `save`; None: nothing.
+    #: The value that an earlier attempt passed to `save`, or None.
     checkpoint: typing.Any = None
     _lease: LeaseHandle | None = dataclasses.field(default=None, repr=False)
     _client: Client | None = dataclasses.field(default=None, repr=False)
     _stop: threading.Event = dataclasses.field(default_factory=threading.Event, repr=False)
     _reason: list[str] = dataclasses.field(default_factory=list, repr=False)
     _is_stopping: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
-    #: Of each loop of `resume` so far: what it keeps beside its row.
-    _sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list, repr=False)
-    #: Whether one of them runs.
-    _loop: list[bool] = dataclasses.field(default_factory=list, repr=False)
-    #: How the signals and tasks ended that earlier attempts have waited for. The status is None where the time was over first.
+    #: Unix time, which `apus.testing` replaces with its own clock.
+    _now: collections.abc.Callable[[], float] = dataclasses.field(default=time.time, repr=False)
+    _state: AttemptState = dataclasses.field(default_factory=AttemptState, repr=False)
+    #: The outcomes of the signals and tasks that earlier attempts waited for. The status is None if the wait ended first.
     awaited: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
-    #: It has more parents than `parents`, which nodes tell in pages.
+    #: There are more parents than `parents` holds, and they must be requested page by page.
     _has_pages: bool = dataclasses.field(default=False, repr=False)
-    #: What the library knows of the call so far: the `place` of its last loop of `resume`, the `batch` that it got.
+    #: `batch`: the list that the function received, for `again`.
     _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
 
     @classmethod
-    def _of(cls, task: dict[str, typing.Any], **own: typing.Any) -> Context:
-        """Of a task as `POST /api/leases` tells it. `own`: what depends on the process."""
+    def _of(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
+        """`task` is as in the response of `POST /api/leases`."""
         return cls(
             id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
             deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"], checkpoint=task.get("checkpoint"),
-            # A chunk has no id, and nothing of its single tasks.
-            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **own)
+            # A chunk has no id, and must not expose the state of one of its tasks.
+            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **private_fields)
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the worker is to end soon: what can go on elsewhere does well to save, and to raise `Stopped`."""
+        """Whether the worker is shutting down. A function that can continue elsewhere should save and raise `Stopped`."""
         return self._is_stopping()
 
     @property
     def stopped(self) -> str | None:
-        """Why nobody needs the result any more: `cancelled`, `timeout`, `lost` or `shutdown`; None: somebody does."""
+        """Why the result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`. None while it is needed."""
         return self._reason[0] if self._reason else None
 
+    @property
+    def seconds_left(self) -> float:
+        """The time until the attempt times out. It is infinite outside a task."""
+        return max(0.0, self.deadline - time.monotonic())
+
+    @property
+    def step_key(self) -> str:
+        """`TASK_ID/STEP_NAME` of the running step. It is the same in every attempt, so other systems can use it as an idempotency key."""
+        running = active_step.get()
+        if not running:
+            raise RuntimeError("step_key is only available inside a function that apus.step or apus.astep has called")
+        return running.key
+
     def check(self) -> None:
-        """Raises `Stopped` if nobody needs the result any more."""
+        """Raises `Stopped` if the result is no longer needed."""
         if self._stop.is_set():
             raise Stopped(self.stopped)
 
     def sleep(self, seconds: float) -> None:
-        """Like `time.sleep`, but ends with `Stopped` as soon as nobody needs the result any more."""
+        """Like `time.sleep`, but raises `Stopped` as soon as the result is no longer needed. `apus.sleep` frees the slot instead."""
         self._stop.wait(seconds)
         self.check()
 
     def results(self) -> list[typing.Any]:
-        """What the tasks returned that this one has waited for, in the order of its `depends_on`; None for one that has not completed.
+        """The results of the tasks in `depends_on`, in that order, with None for a task that did not complete.
 
-        Those of its `after_group` follow, in the order in which the cluster has accepted them.
+        The results of its `after_group` follow, in the order in which the cluster accepted those tasks.
         """
         return list(self.each_result())
 
     def each_result(self) -> collections.abc.Iterator[typing.Any]:
-        """The same one after the other, with one page of a group in memory."""
+        """Like `results`, but keeps only one page of a group in memory."""
         named = {parent["id"] for parent in self.parents}
         yield from map(self._result, self.parents)
         yield from (self._result(parent) for parent in self._paged() if parent["id"] not in named)
@@ -2318,70 +2587,91 @@ class Context:
         self, signal: str | collections.abc.Sequence[str] = (), seconds: Duration | None = None, *,
         task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
     ) -> typing.Any:
-        """The value of a signal, or the result of a task; None if `seconds` were over first. Of several a list, the signals first.
+        """Returns the value of a signal or the result of a task, or None after `seconds`. For several, returns a list, signals first.
 
-        The slot is free meanwhile: this attempt ends by `Later`, and the function begins anew when the wait is over. Then this call returns at
-        once. So what stands before it runs again, and a task that the function submits needs an `idempotency_key`.
+        The wait occupies no slot: the attempt ends with `Later`, and the function starts again when the wait is over. This call then
+        returns immediately. Code before it therefore runs again, so put effects into `apus.step`, and give submitted tasks an
+        `idempotency_key`.
 
-        `any`: the first of them is enough. Raises `TaskFailed` for one that has ended without a result.
+        `any`: the first one to arrive ends the wait. Raises `TaskFailed` for a task that ended without a result.
         """
 
         signals, tasks = as_list(signal), as_list(task)
         if not signals and not tasks:
             if signal != () or task != ():
                 return []
-            raise TypeError("wait needs a signal or a task. To come back after some time: raise apus.Later(seconds)")
+            raise TypeError("wait needs a signal or a task. To wait for a time, call apus.sleep(name, seconds) or raise apus.Later(seconds)")
         if not self.id:
-            raise RuntimeError("only the attempt of a single task can wait: no task runs here, or a chunk does")
-        heard = {("signal", each["signal"]) if "signal" in each else ("task", each["id"]): each for each in self.awaited}
-        wanted = [*(("signal", name) for name in signals), *(("task", id.lower()) for id in option_to_json(tasks))]
-        open = [one for one in wanted if not heard.get(one, {}).get("status")]
-        is_met = len(open) < len(wanted) if any else not open
-        if not is_met and (seconds is None or not heard.keys() >= set(open)):
-            names = {kind: [name for of, name in open if of == kind] for kind in ("signal", "task")}
-            raise Later(seconds, signal=names["signal"], task=names["task"], any=any)
+            raise RuntimeError("only a single task can wait: no task runs here, or the function handles a chunk")
+        outcomes = {_awaited_key(entry): entry for entry in self.awaited if entry.get("status")}
+        signal_keys = [wait_key("signal", name) for name in signals]
+        task_keys = [wait_key("task", id.lower()) for id in option_to_json(tasks)]
+        keys = signal_keys + task_keys
+        missing = [key for key in dict.fromkeys(keys) if key not in outcomes]
+        is_satisfied = len(missing) < len(set(keys)) if any else not missing
+        state = self._state
+        if not is_satisfied and (seconds is None or not state.waits.is_replay(missing)):
+            # A wait without a timeout can be repeated, so the task wakes up in time to renew the files of its steps.
+            limit = STEP_FILE_SECONDS if seconds is None and state.steps and state.steps.has_files else seconds
+            later = Later(limit, signal=[name for name, key in zip(signals, signal_keys) if key in missing],
+                          task=[id for id, key in zip(tasks, task_keys) if key in missing], any=any)
+            if seconds is not None:
+                later._wait_counts = state.waits.counts_after_suspending(missing)
+            raise self._suspend(later)
+        state.waits.reached.update(missing)
+        if running := active_step.get():
+            running.waits.extend(missing)
+        elif state.is_in_loop:
+            state.loop_waits.extend(missing)
         values: list[typing.Any] = []
-        for one, given in zip(wanted, signals + tasks):
-            if one not in open and heard[one]["status"] != "completed":
-                raise TaskFailed(heard[one])
-            back = given._back if isinstance(given, TaskHandle) else lambda value: value
-            values.append(None if one in open else back(self._result(heard[one])))
+        for key, target in zip(keys, signals + tasks):
+            outcome = outcomes.get(key)
+            if outcome and outcome["status"] != "completed":
+                raise TaskFailed(outcome)
+            value = self._result(outcome) if outcome else None
+            values.append(target._back(value) if outcome and isinstance(target, TaskHandle) else value)
         return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskHandle)) else values
 
     def again(self, items: collections.abc.Iterable[typing.Any]) -> None:
-        """Submits some items of the list that the function got, each as a task of its own: so a batch can complete without them.
+        """Submits some items of the function's list as separate tasks, so that the batch can complete without them.
 
-        If the list has no other item it raises `Failure`, so the item uses its retries, and ends as a dead letter by itself.
+        If the list has only one item, this raises `Failure`, so that the item uses its retries and becomes a dead letter on its own.
         """
 
         resubmit_items(self, list(items))
 
     def progress(self, fraction: float, note: str | None = None) -> None:
-        """Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails: as often as you like."""
+        """Reports progress between 0 and 1, which is shown with the task. It never blocks or fails, so it can be called often."""
         if self._lease:
             self._lease.progress(fraction, note)
 
     def save(self, checkpoint: typing.Any) -> None:
-        """Leaves some JSON for the next attempt, in case that this one does not end. Returns once it is safe.
+        """Stores JSON for the next attempt, and returns once it is durable.
 
-        It costs about as much as a task that is submitted: save each second, not each row. Raises `Stopped` if nobody needs the
-        result any more, `Unavailable` if no node can take it.
+        It costs about as much as a submission, so save once per second rather than once per row. Raises `Stopped` if the result is no
+        longer needed, and `Unavailable` if no node responds.
         """
-        if self._sums:
-            raise RuntimeError("apus.resume needs the checkpoint: what is to be kept beside the row goes into a dict, as in apus.resume(rows, sums)")
+        self._state.reject_steps("apus.current.save")
+        if self._state.sums:
+            raise RuntimeError("apus.resume uses the checkpoint: put the values to keep into a dict, as in apus.resume(rows, sums)")
         self._save(checkpoint)
+        if self.id:
+            # A copy, because a later wait may write it again.
+            self._state.saved = json.loads(to_json(checkpoint))
 
-    def _written(self, checkpoint: typing.Any) -> typing.Any:
-        """As nodes get it."""
-        checkpoint = current_codec().write(self.task_type, checkpoint, "checkpoint")
-        size = len(to_json(checkpoint, "checkpoint"))
+    def _encode(self, checkpoint: typing.Any, wait_counts: dict[str, int]) -> typing.Any:
+        return current_codec().write(self.task_type, self._state.waits.attach(checkpoint, wait_counts), "checkpoint")
+
+    def _encode_within_limit(self, checkpoint: typing.Any, wait_counts: dict[str, int] | None = None) -> typing.Any:
+        encoded = self._encode(checkpoint, wait_counts or {})
+        size = len(to_json(encoded, "checkpoint"))
         if size > MAX_CHECKPOINT_BYTES:
             raise ValueError(f"a checkpoint may have {MAX_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
-        return checkpoint
+        return encoded
 
     def _save(self, checkpoint: typing.Any) -> None:
-        checkpoint = self._written(checkpoint)
-        if self._lease and not self._lease.save(checkpoint):
+        encoded = self._encode_within_limit(checkpoint)
+        if self._lease and not self._lease.save(encoded):
             self._end("lost")
             self.check()
 
@@ -2389,30 +2679,83 @@ class Context:
         self._reason.append(reason)
         self._stop.set()
 
+    def _restore(self) -> None:
+        """Separates the library's parts of the decoded checkpoint from the value that the function sees."""
+        state = self._state
+        if state.is_restored:
+            return
+        state.is_restored = True
+        if self.checkpoint is None and not self.awaited:
+            return
+        checkpoint, counts = detach_wait_counts(self.checkpoint)
+        state.waits = WaitCounter((_awaited_key(entry) for entry in self.awaited if not entry.get("status")), counts)
+        if isinstance(checkpoint, dict) and STEPS_MEMBER in checkpoint:
+            state.steps, checkpoint = StepStore(self, checkpoint), None
+        state.saved = copy.deepcopy(checkpoint)
+        object.__setattr__(self, "checkpoint", checkpoint)
 
-#: Where no task runs, progress and checkpoints are nobody's: a function can be called like any other.
+    def _suspend(self, later: Later, *, is_binding: bool = False) -> Later:
+        self._state.suspension = later
+        self._state.is_suspension_binding |= is_binding
+        return later
+
+    def _attach_checkpoint(self, later: Later) -> None:
+        """The node stores this checkpoint atomically with the suspension."""
+        state = self._state
+        if state.steps:
+            checkpoint = state.steps.checkpoint_for_suspension(later._wait.get("seconds", MAX_WAIT_SECONDS))
+        elif state.position:
+            checkpoint = state.position.checkpoint()
+        elif state.waits.was_stored or state.waits.attach(None, later._wait_counts):
+            checkpoint = state.saved
+        else:
+            return
+        later._wait["checkpoint"] = self._encode_within_limit(checkpoint, later._wait_counts)
+
+
+def _awaited_key(entry: dict[str, typing.Any]) -> str:
+    return wait_key("signal", entry["signal"]) if "signal" in entry else wait_key("task", entry["id"])
+
+
+def _suspensions_in(error: BaseException) -> list[Later]:
+    """Also looks inside exception groups, which `asyncio.TaskGroup` raises. Python 3.10 has them only as a backport."""
+    members = getattr(error, "exceptions", None)
+    if isinstance(members, tuple):
+        return [later for member in members if isinstance(member, BaseException) for later in _suspensions_in(member)]
+    return [error] if isinstance(error, Later) else []
+
+
+#: Discards progress and checkpoints, so that a task function can be called directly.
 NO_ATTEMPT = Context(id="", task_type="", queue="", attempt=0, token="", deadline=math.inf, metadata={}, parents=[])
 active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=NO_ATTEMPT)
 
 
 @contextlib.contextmanager
 def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
-    token = active_context.set(context)
-    about = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
+    """Makes `context` the current attempt, and adds the checkpoint to a `Later` that ends it. The context must already be decoded."""
+    context._restore()
+    state = context._state
+    # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
+    context_token, step_token = active_context.set(context), active_step.set(None)
+    attributes = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
     try:
-        with trace_span("process", context.task_type, about, context.metadata):
+        with trace_span("process", context.task_type, attributes, context.metadata):
             yield
-    except Later as later:
-        if place := context._known.get("place"):
-            # The next attempt goes on with the row that has raised it.
-            later._wait["checkpoint"] = context._written(place.checkpoint())
+            if state.suspension and state.is_suspension_binding:
+                # `gather(return_exceptions=True)` or a bare `except` has swallowed it, and the task must not complete early.
+                raise state.suspension
+    except BaseException as error:
+        state.is_aborted = True
+        for later in _suspensions_in(error):
+            context._attach_checkpoint(later)
         raise
     finally:
-        active_context.reset(token)
+        active_step.reset(step_token)
+        active_context.reset(context_token)
 
 
 class CurrentContext:
-    """The `Context` of the attempt that runs here."""
+    """Forwards to the `Context` of the attempt that runs in this thread or coroutine."""
 
     def __getattr__(self, name: str) -> typing.Any:
         return getattr(active_context.get(), name)
@@ -3986,6 +4329,7 @@ class AsyncClient(Operations):
 
 # apus/loops.py
 
+#: A loop that ends sooner is not worth a request.
 _FIRST_SAVE_SECONDS = 0.5
 _SAVE_INTERVAL_SECONDS = 0.05
 
@@ -3997,96 +4341,356 @@ def resume(rows: collections.abc.Iterable[A], sums: dict[str, typing.Any] | None
 
 
 def resume(rows: typing.Any, sums: dict[str, typing.Any] | None = None) -> typing.Any:
-    """The rows, which come in the same order each time. The next attempt goes on where this one was: a second back at most.
+    """Yields the rows that earlier attempts have not processed, repeating at most a second of work. Their order must be stable.
 
-    A variable of the function begins anew with each attempt. What the loop adds up belongs into `sums`: a dict that is kept together with
-    the row, and is JSON of at most some 4000 bytes.
+    Local variables are reset in each attempt, so keep totals in `sums`: a dict of up to about 4,000 bytes of JSON that is saved with
+    the position.
 
-    A function may have several such loops, one after the other. They need the checkpoint: `save` is for functions without them. When the
-    worker is to end the loop does, too, and its task goes on elsewhere.
+    A function may have several such loops in sequence. They use the checkpoint, so they cannot be combined with `save` or steps. When the
+    worker shuts down, the loop stops and the task continues on another worker.
     """
     context = active_context.get()
-    # Where no task runs, all share one.
-    context = context if context.id else dataclasses.replace(context, _sums=[], _loop=[], _known={})
-    place = _LoopPosition(context, {} if sums is None else sums)
-    return _resume_async(rows, place) if hasattr(rows, "__aiter__") else _resume(rows, place)
+    # All calls outside a task share one context, which must stay unchanged.
+    context = context if context.id else dataclasses.replace(context, _state=AttemptState())
+    position = LoopPosition(context, {} if sums is None else sums)
+    return _resume_async(rows, position) if hasattr(rows, "__aiter__") else _resume(rows, position)
 
 
-def _resume(rows: collections.abc.Iterable[A], place: _LoopPosition) -> collections.abc.Iterator[A]:
-    with place:
-        for row in rows if place.is_open else ():
-            if place.is_new():
+def _resume(rows: collections.abc.Iterable[A], position: LoopPosition) -> collections.abc.Iterator[A]:
+    with position:
+        for row in rows if position.is_unfinished else ():
+            if position.advance():
                 yield row
-                place.leave()
+                position.complete_row()
 
 
-async def _resume_async(rows: collections.abc.AsyncIterable[A], place: _LoopPosition) -> collections.abc.AsyncIterator[A]:
-    with place:
-        if place.is_open:
+async def _resume_async(rows: collections.abc.AsyncIterable[A], position: LoopPosition) -> collections.abc.AsyncIterator[A]:
+    with position:
+        if position.is_unfinished:
             async for row in rows:
-                if place.is_new():
+                if position.advance():
                     yield row
-                    place.leave()
+                    position.complete_row()
 
 
-class _LoopPosition:
-    """How far a loop of `resume` is. The checkpoint has the number of the loop, of its rows that are done, and the sums of all loops so far."""
+class LoopPosition:
+    """The progress of one `resume` loop. The checkpoint holds the loop's index, its number of completed rows, and the sums of all loops."""
 
     def __init__(self, context: Context, sums: dict[str, typing.Any]) -> None:
         self.context = context
+        self.state = context._state
         self.sums = sums
         self.row = 0
 
-    def __enter__(self) -> _LoopPosition:
-        """When its first row is asked for."""
-        context = self.context
-        if context._loop:
-            raise RuntimeError("apus.resume stands inside another one: only one of them can go on where it was")
-        context._loop.append(True)
-        self.loop = len(context._sums)
-        context._sums.append(self.sums)
-        saved: dict[str, typing.Any] = context.checkpoint if isinstance(context.checkpoint, dict) else {}
-        loop, done = saved.get("resume") or (0, 0)
-        #: An earlier attempt has ended the loops before the one that it was in.
-        self.is_open = self.loop >= loop
-        self.done = done if self.loop == loop else 0
-        if kept := saved.get("sums", [])[self.loop:self.loop + 1]:
+    def __enter__(self) -> LoopPosition:
+        """Runs when the first row is requested."""
+        state = self.state
+        state.reject_steps("apus.resume")
+        if state.is_in_loop:
+            raise RuntimeError("apus.resume is used inside another apus.resume loop: only the outer loop can be resumed")
+        state.is_in_loop = True
+        self.index = len(state.sums)
+        state.sums.append(self.sums)
+        saved: dict[str, typing.Any] = self.context.checkpoint if isinstance(self.context.checkpoint, dict) else {}
+        saved_index, completed = saved.get("resume") or (0, 0)
+        # An earlier attempt has finished all loops before the saved one.
+        self.is_unfinished = self.index >= saved_index
+        self.completed = completed if self.index == saved_index else 0
+        if saved_sums := saved.get("sums", [])[self.index:self.index + 1]:
             self.sums.clear()
-            self.sums.update(kept[0])
-        # What ends at once is not worth a request.
-        self.due = time.monotonic() + _FIRST_SAVE_SECONDS
+            self.sums.update(saved_sums[0])
+        self.next_save = time.monotonic() + _FIRST_SAVE_SECONDS
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.context._loop.clear()
+        self.state.is_in_loop = False
 
-    def is_new(self) -> bool:
+    def advance(self) -> bool:
+        """Moves to the next row, and returns whether it still has to be processed."""
         self.row += 1
-        return self.row > self.done
+        return self.row > self.completed
 
-    def leave(self) -> None:
-        """A row is done."""
-        self.done = self.row
-        self.context._known["place"] = self
-        if self.context.is_stopping:
+    def complete_row(self) -> None:
+        context, state = self.context, self.state
+        self.completed = self.row
+        state.position = self
+        if state.loop_waits:
+            state.waits.forget(state.loop_waits)
+            state.loop_waits.clear()
+        if context.is_stopping:
             with contextlib.suppress(Unavailable):
-                self.context._save(self.checkpoint())
+                context._save(self.checkpoint())
             raise Stopped("shutdown")
-        self.context.check()
-        if self.context._lease and time.monotonic() > self.due:
-            self.due = time.monotonic() + _SAVE_INTERVAL_SECONDS
-            self.context._lease.keep(self.context._written(self.checkpoint()))
+        context.check()
+        if context._lease and time.monotonic() > self.next_save:
+            self.next_save = time.monotonic() + _SAVE_INTERVAL_SECONDS
+            context._lease.keep(context._encode_within_limit(self.checkpoint()))
 
     def checkpoint(self) -> dict[str, typing.Any]:
-        """A copy: the loop goes on while it is told."""
-        checkpoint: dict[str, typing.Any] = {"resume": [self.loop, self.done]}
-        if any(self.context._sums):
-            checkpoint["sums"] = self.context._sums
+        """Returns a copy, because the loop continues while the checkpoint is being sent."""
+        checkpoint: dict[str, typing.Any] = {"resume": [self.index, self.completed]}
+        if any(self.state.sums):
+            checkpoint["sums"] = self.state.sums
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
             raise ValueError(f"the sums of apus.resume have {len(text)} bytes as JSON; a checkpoint may have {MAX_CHECKPOINT_BYTES}")
-        copy: dict[str, typing.Any] = json.loads(text)
-        return copy
+        return typing.cast("dict[str, typing.Any]", json.loads(text))
+
+
+# apus/steps.py
+
+_MAX_STEP_NAME_LENGTH = 200
+#: A longer sleep is split, because a wait and the `ttl` of a file are limited to a year.
+_MAX_SLEEP_SECONDS = 300 * 86_400
+_STEP_POLL_SECONDS = 0.01
+
+
+def step(name: str, function: collections.abc.Callable[P, R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    """Calls `function` and saves its result. Later attempts of the task get the saved result without a call.
+
+    The result is converted according to the function's return annotation, in the first attempt too. If the function raises, nothing is
+    saved. If the worker dies before the result is saved, the function runs again: see `Context.step_key`.
+
+    `name` must be unique within the task. Outside a task, this is a plain call.
+    """
+    call = _StepCall(name, function)
+    if call.store:
+        call.store.load(name)
+    if call.is_saved:
+        return typing.cast(R, call.replay())
+    with call.running():
+        result = function(*arguments, **named)
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError(f"step {name!r}: the function is async: use `await apus.astep(...)`")
+        if call.store:
+            result = call.record(result)
+            call.store.save(name)
+        return result
+
+
+@typing.overload
+async def astep(name: str, function: collections.abc.Callable[P, collections.abc.Awaitable[R]], /, *arguments: P.args, **named: P.kwargs) -> R: ...
+@typing.overload
+async def astep(name: str, function: collections.abc.Callable[P, R], /, *arguments: P.args, **named: P.kwargs) -> R: ...
+
+
+async def astep(name: str, function: Handler, /, *arguments: typing.Any, **named: typing.Any) -> typing.Any:
+    """`step` for async tasks. Steps may run concurrently. A function that is not async runs in a thread."""
+    call = _StepCall(name, function)
+    if call.store and not call.store.is_loaded:
+        with call.store.marked_running(name):
+            await asyncio.to_thread(call.store.load, name)
+    if call.is_saved:
+        return call.replay()
+    with call.running():
+        is_async = inspect.iscoroutinefunction(function)
+        result = function(*arguments, **named) if is_async else await asyncio.to_thread(function, *arguments, **named)
+        result = await result if inspect.isawaitable(result) else result
+        if call.store:
+            result = call.record(result)
+            await _save_despite_cancellation(call.store, name, call.context)
+        return result
+
+
+def sleep(name: str, seconds: Duration) -> None:
+    """Suspends the task without occupying a slot, until `seconds` after the first attempt that reached this call.
+
+    The attempt ends with `Later`. The next attempt starts the function from the top, replays its steps, and passes this call.
+
+    `name` must be unique among the task's steps and sleeps. Outside a task, this is `time.sleep`.
+    """
+    duration, context = _sleep_duration(name, seconds), active_context.get()
+    store = _claim_step_name(context, name)
+    if not store:
+        time.sleep(duration)
+    elif _start_sleep(context, store, name, duration):
+        raise _suspend_for_sleep(context, store)
+
+
+async def asleep(name: str, seconds: Duration) -> None:
+    """`sleep` for async tasks. Steps that are running concurrently finish before the task is suspended."""
+    duration, context = _sleep_duration(name, seconds), active_context.get()
+    store = _claim_step_name(context, name)
+    if not store:
+        return await asyncio.sleep(duration)
+    with store.marked_running(name):
+        is_ahead = await asyncio.to_thread(_start_sleep, context, store, name, duration)
+    if is_ahead:
+        # Lets sibling coroutines reach their first step: the thread above may have finished without a turn of the loop.
+        await asyncio.sleep(_STEP_POLL_SECONDS)
+        # A sleep inside a step would wait for that step.
+        while store.running and not active_step.get():  # noqa: ASYNC110  Steps also run in other threads.
+            await asyncio.sleep(_STEP_POLL_SECONDS)
+        raise _suspend_for_sleep(context, store)
+
+
+class _StepCall:
+    """The parts that `step` and `astep` share."""
+
+    def __init__(self, name: str, function: Handler) -> None:
+        if not callable(function):
+            raise TypeError(f"step {name!r}: expected a function and its arguments, as in apus.step(name, charge, card), got {function!r:.80}")
+        self.name = name
+        self.context = active_context.get()
+        self.store = _claim_step_name(self.context, name)
+        self.place = f"the result of step {name!r}"
+        # Without a task there is no retry, so each call is a new operation for the other system.
+        self.scope = RunningStep(f"{self.context.id or uuid.uuid4()}/{name}")
+        if self.store:
+            # An unsupported annotation is reported before the function has had any effect.
+            with self._permanent_errors():
+                self.serializer = _result_serializer(function, self.place)
+
+    @property
+    def is_saved(self) -> bool:
+        return self.store is not None and self.store.get(self.name) is not None
+
+    def replay(self) -> typing.Any:
+        assert self.store
+        try:
+            return self.serializer.load(json.loads(self.store.get(self.name) or b""), self.place)
+        except TypeError as error:
+            # Retryable, because during a deploy another worker may have the code that saved it.
+            raise Failure(f"the saved result of step {self.name!r} does not match the annotation: {current_codec().redact(error)}",
+                          type="invalid_step_result") from None
+
+    @contextlib.contextmanager
+    def running(self) -> collections.abc.Iterator[None]:
+        if self.store:
+            _check_attempt_continues(self.context)
+            if self.context.is_stopping and not self.store.running:
+                # Moving to another worker now is safe, while being killed inside the step would repeat it.
+                raise self.context._suspend(Later(0), is_binding=True)
+        token = active_step.set(self.scope)
+        try:
+            with self.store.marked_running(self.name) if self.store else contextlib.nullcontext():
+                yield
+        finally:
+            active_step.reset(token)
+
+    def record(self, result: typing.Any) -> typing.Any:
+        """Adds the result to the store, and returns what a replay will return."""
+        assert self.store
+        with self._permanent_errors():
+            # As with tasks, a stray return value of a `-> None` function is no reason to fail.
+            text = to_json(None if self.serializer.forms == {"null"} else self.serializer.dump(result, self.place), "result")
+            result = self.serializer.load(json.loads(text), self.place)
+        if len(text) > MAX_STEP_BYTES:
+            raise Failure(f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",
+                          type="invalid_step_result", retryable=False)
+        self.context._state.waits.forget(self.scope.waits)
+        self.store.add(self.name, text)
+        return result
+
+    @contextlib.contextmanager
+    def _permanent_errors(self) -> collections.abc.Iterator[None]:
+        try:
+            yield
+        except TypeError as error:
+            hint = ". Return JSON, or give the function a return annotation" if isinstance(error, NotJSON) else ""
+            raise Failure(f"step {self.name!r} cannot save its result: {current_codec().redact(error)}{hint}",
+                          type="invalid_step_result", retryable=False) from None
+
+
+def _claim_step_name(context: Context, name: str) -> StepStore | None:
+    """Checks that a step or sleep is allowed here. Returns None outside a task."""
+    if not isinstance(name, str) or not 1 <= len(name) <= _MAX_STEP_NAME_LENGTH or not is_valid_unicode(name):
+        raise TypeError(f"the first argument of a step or sleep is its name, a str of 1 to {_MAX_STEP_NAME_LENGTH} characters, got {name!r:.80}")
+    if not context.task_type:
+        return None
+    if not context.id:
+        raise RuntimeError(f"step {name!r}: a function with `chunk` handles several tasks and has no checkpoint: use steps in a plain task")
+    state = context._state
+    if state.sums or state.saved is not None:
+        raise RuntimeError(f"step {name!r} cannot be combined with apus.current.save or apus.resume, which use the task's checkpoint")
+    with state.lock:
+        store = state.steps = state.steps or StepStore(context, {})
+        if name in store.used:
+            raise RuntimeError(f"the step name {name!r} is used twice in this attempt: in a loop, add the index or an id to the name")
+        store.used.add(name)
+    return store
+
+
+def _check_attempt_continues(context: Context) -> None:
+    """Keeps `finally` blocks and leftover coroutines from causing effects that could not be saved."""
+    context.check()
+    if context._state.suspension:
+        raise context._state.suspension
+    if context._state.is_aborted:
+        raise Stopped("lost")
+
+
+async def _save_despite_cancellation(store: StepStore, name: str, context: Context) -> None:
+    """A task group cancels its members when one fails, but the retry must not repeat a step that had already finished."""
+    saving = asyncio.ensure_future(asyncio.to_thread(store.save, name))
+    saving.add_done_callback(lambda done: done.cancelled() or done.exception())
+    try:
+        await asyncio.shield(saving)
+    except asyncio.CancelledError:
+        if not context.stopped:
+            await asyncio.wait([saving])
+        raise
+
+
+def _result_serializer(function: typing.Any, place: str) -> Serializer:
+    kind = _return_annotation(function)
+    if typing.get_origin(kind) in (collections.abc.Awaitable, collections.abc.Coroutine, asyncio.Future, asyncio.Task):
+        kind = (typing.get_args(kind) or (typing.Any,))[-1]
+    return SerializerFactory().of(kind, place)
+
+
+def _return_annotation(function: typing.Any) -> typing.Any:
+    """Resolves only this annotation, because those of the parameters may name types that exist only for type checkers."""
+    while isinstance(function := inspect.unwrap(function), functools.partial):
+        function = function.func
+    if isinstance(function, type):
+        return function
+    if not inspect.isroutine(function):
+        function = function.__call__
+    try:
+        if sys.version_info >= (3, 14):
+            import annotationlib
+
+            annotations = annotationlib.get_annotations(function, format=annotationlib.Format.FORWARDREF)
+        else:
+            annotations = getattr(function, "__annotations__", {})
+        holder = types.SimpleNamespace(__annotations__={"return": annotations.get("return", typing.Any)})
+        return typing.get_type_hints(holder, getattr(function, "__globals__", {}))["return"]
+    except NameError:
+        return typing.Any
+
+
+def _sleep_duration(name: str, seconds: Duration) -> float:
+    duration = option_to_json(seconds)
+    if isinstance(duration, bool) or not isinstance(duration, (int, float)) or not math.isfinite(duration):
+        raise TypeError(f"sleep {name!r}: seconds must be a finite number or a timedelta, got {seconds!r:.80}")
+    return max(0, duration)
+
+
+def _start_sleep(context: Context, store: StepStore, name: str, duration: float) -> bool:
+    """Saves the end of a new sleep. Returns whether the end is still ahead."""
+    store.load(name)
+    saved = store.get(name)
+    end = json.loads(saved) if saved else round((context._now() + duration) * 1000)
+    if type(end) is not int:
+        raise Failure(f"sleep {name!r}: an earlier attempt saved a step under this name: rename the sleep", type="invalid_step_result")
+    if not saved:
+        _check_attempt_continues(context)
+        store.add(name, to_json(end))
+        store.save(name)
+    remaining = (end - round(context._now() * 1000)) / 1000
+    if remaining > 0:
+        store.sleep_ends.append(end)
+        # Renews the files now, because the end of an async attempt runs on the event loop.
+        store.checkpoint_for_suspension(min(remaining, _MAX_SLEEP_SECONDS))
+    return remaining > 0
+
+
+def _suspend_for_sleep(context: Context, store: StepStore) -> Later:
+    """Of several concurrent sleeps, the one that ends first wakes the task."""
+    remaining = (min(store.sleep_ends) - round(context._now() * 1000)) / 1000
+    return context._suspend(Later(min(remaining, _MAX_SLEEP_SECONDS)), is_binding=True)
 
 
 # apus/sentry.py

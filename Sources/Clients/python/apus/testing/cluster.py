@@ -6,6 +6,7 @@ import asyncio
 import collections.abc
 import datetime
 import json
+import sys
 import time
 import types
 import typing
@@ -102,6 +103,7 @@ class Cluster:
         """Starts attempts one at a time, until no task is ready."""
         task: Task | None = None
         for _ in range(_MAX_ATTEMPTS_PER_RUN):
+            self._relay_django_outbox()
             with self._ledger.lock:
                 task = self._ledger.next_ready()
                 if not task:
@@ -112,7 +114,7 @@ class Cluster:
                 for each in tasks:
                     self._ledger.begin(each)
             yield tasks, definition, registry
-        raise RuntimeError(f"there is no end of tasks after {_MAX_ATTEMPTS_PER_RUN} attempts, the last one of {task and task.spec.task_type!r}")
+        raise RuntimeError(f"tasks keep submitting each other: {_MAX_ATTEMPTS_PER_RUN} attempts ran, the last of {task and task.spec.task_type!r}")
 
     def _clock_stops(self, duration: datetime.timedelta) -> collections.abc.Iterator[None]:
         """Moves the clock, and yields at each time when something becomes due."""
@@ -159,6 +161,7 @@ class Cluster:
 
     @property
     def _tasks(self) -> list[Task]:
+        self._relay_django_outbox()
         return [task for task in self._ledger.tasks.values() if task.role != "root"]
 
     # Requests of the code under test
@@ -206,6 +209,11 @@ class Cluster:
                 if (kind, name) not in self._declared:
                     self._declared.add((kind, name))
                     self._routes.declare(kind, name, body)
+
+    def _relay_django_outbox(self) -> None:
+        """The module is loaded only in Django projects that use Apus."""
+        if django_testing := sys.modules.get("apus.django.testing"):
+            django_testing.relay_outbox(self.client)
 
     def _known(self) -> collections.abc.Iterable[str]:
         """The task types that can be submitted."""

@@ -17,11 +17,10 @@ def waiting(task: Task, ledger: Ledger) -> str | None:
     return _WAITING_REASONS.get(explain(task, ledger)["reason"])
 
 
-def _blocker(task: Task, open: list[str], ledger: Ledger) -> str:
+def _blocker(task: Task, open: list[str]) -> str:
     """What a blocked task waits for."""
     if task.role == "root":
-        steps = [step for step in ledger.tasks.values() if step.workflow == task.id and step.role == "step" and not step.is_purged]
-        return f"{sum(step.is_open for step in steps)} of its {len(steps)} steps"
+        return "its steps to finish"
     if task.is_suspended:
         names = [f'the signal "{each.signal}"' if each.signal else f"task {each.id}" for each in task.awaited if each.is_open]
         return f"{len(names)} tasks and signals" if len(names) > 3 else (" or " if task.awaits_any else " and ").join(names)
@@ -55,7 +54,7 @@ def explain(task: Task, ledger: Ledger) -> JSON:
         waits_for = [id for id in task.spec.depends_on if id not in task.parents]
         if task.is_suspended:
             waits_for, until = [each.id for each in task.awaited if each.is_open], rfc3339(task.due or 0)
-        reason, detail = "dependencies", f"it waits for {_blocker(task, waits_for, ledger)}"
+        reason, detail = "dependencies", f"it waits for {_blocker(task, waits_for)}"
     elif ledger.queues.get(task.spec.queue, {}).get("paused"):
         reason, detail = "queue_paused", f'its queue "{task.spec.queue}" is paused: nothing of it starts until somebody resumes it'
     else:

@@ -203,6 +203,7 @@ class Task:
             "metadata": spec.metadata, "created_at": rfc3339(self.created_at), "submitted_by": spec.submitted_by,
             "parents": self._parents(), "checkpoint": Raw(self.checkpoint) if self.checkpoint else None,
             "awaited": [each.document for each in self.awaited], "paged_parents": spec.is_paged,
+            "last_attempt": self.failures >= spec.max_retries or spec.delivery == "at_most_once",
         }
 
     def document(self, *, is_summary: bool = False) -> JSON:

@@ -9,14 +9,16 @@ import contextvars
 import dataclasses
 import inspect
 import json
+import sys
 import threading
 import typing
 
 import apus
-from apus.attempts import run_attempt
+from apus.attempts import Waiter, run_attempt
+from apus.worker.failure_log import FailedAttempt
 from apus.worker.handler_loops import HandlerLoops
+from apus.worker.job import chunk_task
 from apus.worker.outcomes import Outcome
-from apus.worker.threaded import Running, ThreadDesk
 
 from .fields import rfc3339
 from .ledger import Ledger
@@ -101,8 +103,9 @@ class Attempt:
     result: typing.Any = None
     error: BaseException | None = None
 
-    def call(self) -> typing.Any:
-        return run_attempt(self.definition, self.leased, self.context)
+    def call(self, wait: Waiter | None = None) -> typing.Any:
+        """As in a worker, the context variables that the function sets end with the attempt."""
+        return contextvars.copy_context().run(run_attempt, self.definition, self.leased, self.context, wait)
 
     @contextlib.contextmanager
     def capturing_errors(self) -> collections.abc.Iterator[None]:
@@ -150,10 +153,10 @@ class Runner:
     def run(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> None:
         """Runs an attempt that the ledger has started, and records its outcome."""
         with self._attempt(tasks, definition, registry) as attempt, attempt.capturing_errors():
-            attempt.result = attempt.call()
+            wait = self._loops[id(registry)].wait
+            attempt.result = attempt.call(wait)
             if inspect.isawaitable(attempt.result):
-                running = Running(attempt.context, ThreadDesk("", 1), over_at=attempt.context.deadline)
-                attempt.result = self._loops[id(registry)].run(attempt.result, running)
+                attempt.result = wait(attempt.result)
 
     async def arun(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> None:
         """Like `run`, but awaits an async function on the running loop."""
@@ -174,7 +177,9 @@ class Runner:
             await self._enter_async_lifespans(attempt.registry)
         with attempt.capturing_errors():
             # A plain function stays in the test's thread, to which a database connection may be bound. Other loops must not be blocked.
-            is_inline = attempt.definition.is_async or threading.current_thread() is threading.main_thread()
+            # Django rejects queries on an event loop, and its integration lends the test's connection to another thread.
+            is_django = "apus.django.isolation" in sys.modules
+            is_inline = attempt.definition.is_async or threading.current_thread() is threading.main_thread() and not is_django
             attempt.result = attempt.call() if is_inline else await asyncio.to_thread(attempt.call)
             if inspect.isawaitable(attempt.result):
                 await self._enter_async_lifespans(attempt.registry)
@@ -183,7 +188,7 @@ class Runner:
     async def _enter_async_lifespans(self, registry: apus.Registry) -> None:
         key = id(registry), asyncio.get_running_loop()
         # A background loop has entered the hooks by itself.
-        if any(background.loop is key[1] for background in self._loops[id(registry)].all):
+        if any(background.loop is key[1] for background in self._loops[id(registry)].loops):
             return
         if key not in self._loop_lifespans:
             self._loop_lifespans[key] = LoopLifespan(registry._lifespan)
@@ -200,8 +205,7 @@ class Runner:
         self._threads |= {task.id: threading.get_ident() for task in tasks}
         attempt = Attempt(tasks, definition, registry, leased[0], contexts[0])
         if definition.chunk:
-            payloads = [each["payload"] for each in leased]
-            attempt.leased = leased[0] | {"id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "payload": payloads}
+            attempt.leased = chunk_task(leased)
             attempt.context = self._context(attempt.leased, None)
         try:
             yield attempt
@@ -226,13 +230,14 @@ class Runner:
 
     def _record(self, attempt: Attempt) -> None:
         for task, encoded in zip(attempt.tasks, attempt.outcomes()):
-            text = encoded.end.decode()
+            text = encoded.member.decode()
             outcome = json.loads(f"{{{text}}}")
             if attempt.context.stopped == "timeout":
                 message = f"the attempt took longer than its {task.spec.timeout / 1000} s"
                 outcome = {"error": {"type": "timeout", "message": message, "retryable": True}}
             if error := outcome.get("error"):
                 self.failures.append(Failure(task.spec.task_type, task.attempt, error["type"], error["message"], task.id))
+                FailedAttempt.of(task.leased, error).write(attempt.error)
             with self.ledger.attempt_ended:
                 self.ledger.attempt_ended.notify_all()
                 self.ledger.apply_outcome(task, outcome, text.partition(":")[2] if "result" in outcome else None)
@@ -266,4 +271,4 @@ class Runner:
             for lifespan in reversed(self._loop_lifespans.values()):
                 lifespan.close()
             for loops in self._loops.values():
-                loops.end(5)
+                loops.close(5)
