@@ -104,7 +104,7 @@ FILES = {
                     assert cluster.client.result(cluster.client.submit("echo", 1)) == 1
     """,
     "test_shop.py": """
-        import gc
+        import asyncio, gc
         import apus
         import pytest
         from shop import scenario, tasks
@@ -120,6 +120,14 @@ FILES = {
         def test_scenario(database, request, apus_cluster):
             request.getfixturevalue(database)
             scenario.check(apus_cluster)
+
+        @pytest.mark.parametrize("database", ["db", "transactional_db"])
+        def test_on_a_loop_in_the_main_thread(database, request, apus_cluster):
+            request.getfixturevalue(database)
+            order = tasks.place_order()
+            asyncio.run(apus_cluster.arun())
+            order.refresh_from_db()
+            assert (order.visits, apus_cluster.failures) == (111, [])
 
         def test_without_database(apus_cluster):
             assert double.submit(2).result() == 4
@@ -164,4 +172,4 @@ def test_with_pytest_django(shop, request):
     flags = [] if "without" in request.node.name else ["--nomigrations"]
     output = shop.run("-m", "pytest", "-q", "--disable-plugin-autoload", "-p", "pytest_django.plugin", "-p", "apus.fixtures", *flags, "test_shop.py")
     # pytest-django only warns if it cannot drop the test database.
-    assert "6 passed" in output and "teardown test databases" not in output, output
+    assert "8 passed" in output and "teardown test databases" not in output, output

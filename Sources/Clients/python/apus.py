@@ -6108,6 +6108,21 @@ def describe_skipped_hooks(registry: Registry) -> str:
 _STUCK_THREAD_SECONDS = 10
 
 
+@contextlib.contextmanager
+def _loop_hidden() -> collections.abc.Iterator[None]:
+    """Wraps the calls in which the loop's thread blocks.
+
+    Under gevent all threads are greenlets of one real thread, so a function that runs meanwhile would see this loop as its own. Django
+    would then reject its queries, and `asyncio.run` would fail.
+    """
+    loop = asyncio.get_running_loop()
+    asyncio._set_running_loop(None)
+    try:
+        yield
+    finally:
+        asyncio._set_running_loop(loop)
+
+
 class ThreadSession(LeaseSession):
     def __init__(self, config: SessionConfig, nodes: NodeList, runner: Runner, environment: JobEnvironment) -> None:
         super().__init__(config, nodes)
@@ -6124,7 +6139,8 @@ class ThreadSession(LeaseSession):
         job = Job([{"lease": attempt.lease, "task": attempt.task} for attempt in group], self.environment)
         for attempt in group:
             attempt.executor = job
-        self.runner.start(job, self._complete_from_thread)
+        with _loop_hidden():
+            self.runner.start(job, self._complete_from_thread)
         return len(group)
 
     def interrupt(self, attempt: Attempt) -> None:
@@ -6215,6 +6231,8 @@ class SessionThread(threading.Thread):
     async def _serve(self) -> None:
         loop, wakeup = asyncio.get_running_loop(), asyncio.Event()
         loop.set_default_executor(_DaemonExecutor())
+        if "gevent" in sys.modules and (selector := getattr(loop, "_selector", None)):
+            selector.select = _loop_hidden()(selector.select)
         self._wake = lambda: loop.call_soon_threadsafe(wakeup.set)
         running = {session: asyncio.create_task(session.run()) for session in self.make_sessions()}
         for task in running.values():

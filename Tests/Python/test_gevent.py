@@ -1,0 +1,26 @@
+"""The threaded worker in a program that gevent has patched."""
+
+import pytest
+
+
+def test_functions_run_concurrently_and_see_no_event_loop(run):
+    pytest.importorskip("gevent")
+    program = run("""
+        from gevent import monkey
+        monkey.patch_all()
+
+        import asyncio, sys, threading
+        import apus
+
+        worker, client, barrier = apus.Worker(sys.argv[1], slots=20), apus.Client(sys.argv[1]), threading.Barrier(20)
+
+        @worker.task("green")
+        def green():
+            before = asyncio._get_running_loop()
+            barrier.wait(30)
+            return before is None and asyncio._get_running_loop() is None
+
+        with worker.running():
+            print({client.result(id) for id in [client.submit("green", max_retries=0) for _ in range(40)]})
+        """)
+    assert program.code() == 0 and program.output.strip() == "{True}", program.output
