@@ -299,7 +299,7 @@ def test_a_backup_syncs_its_file_and_then_its_name(lone, tmp_path, monkeypatch, 
     monkeypatch.setattr(os, "fsync", watched)
     apus.Client(lone.url).backup(file)
     assert synced == [(False, False), (True, True)]
-    assert "a loss of power may still take it" in caplog.text
+    assert "may be lost in a power failure" in caplog.text
 
 
 def test_a_file_has_no_tokens_and_only_its_owner_reads_it(lone, tmp_path):

@@ -83,7 +83,7 @@ def test_a_head_has_a_limit():
         return b"HTTP/1.1 204 ".ljust(count - 4, b"x") + b"\r\n\r\n"
 
     assert read([head(apus.transport.http.ResponseParser.HEAD_BYTES)]).status == 204
-    with pytest.raises(ConnectionError, match="no HTTP"):
+    with pytest.raises(ConnectionError, match="not HTTP"):
         read([head(apus.transport.http.ResponseParser.HEAD_BYTES + 1)])
 
 

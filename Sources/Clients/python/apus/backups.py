@@ -1,4 +1,4 @@
-"""Backups of a cluster as files: what `Client.backup` and `Client.restore` do."""
+"""Writes and restores backup files, for `Client.backup` and `Client.restore`."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from apus.logs import log
 from apus.transport.blocking import Transport
 from apus.transport.nodes import NodeList, backoff_delays
 
-#: What is sent in one request, unless a single line is longer.
+#: The size of one import request, unless a single line is longer.
 _RESTORE_REQUEST_BYTES = 1 << 20
 
 
 class _BackupTransport(Transport):
-    """The nodes of a client, for bodies that are lines of JSON."""
+    """Sends requests to a client's nodes, with bodies in JSON Lines."""
 
     def __init__(self, nodes: typing.Any, timeout: float) -> None:
         if not isinstance(nodes, NodeList):
-            raise NotImplementedError("a cluster in memory has no backups")
+            raise NotImplementedError("the in-memory cluster does not support backups")
         self.addresses = nodes.addresses
         self.timeout = timeout
         ProcessLocal.__init__(self)
@@ -38,11 +38,11 @@ class _BackupTransport(Transport):
             return super().read(node, status, retry_after, text, required)
         if _last_line(text).get("kind") not in ("more", "end"):
             self.fail(node)
-            raise Unavailable(f"{self.addresses[node].name}: the answer is no page of a backup")
+            raise Unavailable(f"{self.addresses[node].name}: the response is not a page of a backup")
         return text
 
-    def repeat(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
-        """Asks one node after the other. A page may be asked for again, and lines may be sent again."""
+    def transfer(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
+        """Retries on other nodes, which is safe for exports and imports. A page takes long, so the timeout does not cut an attempt short."""
         pauses = backoff_delays(time.monotonic() + self.timeout)
         while True:
             try:
@@ -54,7 +54,7 @@ class _BackupTransport(Transport):
 
 
 def _last_line(lines: bytes) -> dict[str, typing.Any]:
-    """The last line; empty if it is no object."""
+    """Parses the last line. Returns an empty dict if it is not a JSON object."""
     try:
         line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1:])
     except ValueError:
@@ -63,18 +63,18 @@ def _last_line(lines: bytes) -> dict[str, typing.Any]:
 
 
 def write_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only_settings: bool) -> dict[str, typing.Any]:
-    cluster = _BackupTransport(nodes, timeout)
+    transport = _BackupTransport(nodes, timeout)
     try:
         with _destination(path) as file:
             query = "?only_settings=true" if only_settings else ""
             while True:
-                page = cluster.repeat("GET", "/api/export" + query)
+                page = transport.transfer("GET", "/api/export" + query)
                 file.write(page)
                 if (last := _last_line(page))["kind"] == "end":
                     return last
                 query = f"?after={last['after']}"
     finally:
-        cluster.drop()
+        transport.close()
 
 
 @contextlib.contextmanager
@@ -87,13 +87,13 @@ def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typin
             yield file
         return
     target = os.path.realpath(path)
-    # Only its owner can read such a file.
-    number, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(target)}.", os.path.dirname(target))
+    # A backup has secrets, and `mkstemp` makes the file readable only by its owner.
+    descriptor, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(target)}.", os.path.dirname(target))
     try:
-        with open(number, "wb") as file:
+        with open(descriptor, "wb") as file:
             yield file
             file.flush()
-            os.fsync(number)
+            os.fsync(descriptor)
         os.replace(temporary, target)
     except BaseException:
         os.unlink(temporary)
@@ -102,17 +102,17 @@ def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typin
 
 
 def _sync_directory(path: str | os.PathLike[str]) -> None:
-    """The new name of a file outlasts a loss of power only after this. Windows cannot open a folder."""
+    """Makes a rename durable. Windows cannot open a directory."""
     if os.name == "nt":
         return
     try:
-        folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
+        directory = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
         try:
-            os.fsync(folder)
+            os.fsync(directory)
         finally:
-            os.close(folder)
+            os.close(directory)
     except OSError as error:
-        log.warning("%s is written, but a loss of power may still take it: %s", path, error)
+        log.warning("%s was written, but may be lost in a power failure: %s", path, error)
 
 
 def _backup_lines(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
@@ -123,14 +123,14 @@ def _backup_lines(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
 
 
 def _verify_backup(file: typing.BinaryIO) -> None:
-    """Half a backup looks like a whole one of a smaller cluster."""
+    """Without this check, a truncated backup would look like a complete backup of a smaller cluster."""
     checksum, last = 0, b""
     for line in _backup_lines(file):
         checksum, last = zlib.crc32(last, checksum), line
     if (end := _last_line(last)).get("kind") != "end":
-        raise ValueError(f"{file.name} lacks the last line of a backup: it was cut off, or is none. Nothing was changed")
+        raise ValueError(f"{file.name} lacks the last line of a backup: it is truncated, or is not a backup. Nothing was changed")
     if end.get("crc32") != checksum:
-        raise ValueError(f"{file.name} has another checksum than its last line says: it is damaged. Nothing was changed")
+        raise ValueError(f"{file.name} has another checksum than the one in its last line: it is damaged. Nothing was changed")
     file.seek(0)
 
 
@@ -145,15 +145,15 @@ def _restore_requests(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
 
 
 def restore_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], **flags: bool) -> dict[str, typing.Any]:
-    cluster = _BackupTransport(nodes, timeout)
+    transport = _BackupTransport(nodes, timeout)
     query = "&".join(f"{name}=true" for name, is_set in flags.items() if is_set)
-    sums: dict[str, typing.Any] = {}
+    totals: dict[str, typing.Any] = {}
     try:
         with open(path, "rb") as file:
             _verify_backup(file)
             for part in _restore_requests(file):
-                for name, value in cluster.repeat("POST", "/api/import" + ("?" + query if query else ""), part, {"tasks": int}).items():
-                    sums[name] = sorted({*sums.get(name, []), *value}) if isinstance(value, list) else sums.get(name, 0) + value
+                for name, value in transport.transfer("POST", "/api/import" + ("?" + query if query else ""), part, {"tasks": int}).items():
+                    totals[name] = sorted({*totals.get(name, []), *value}) if isinstance(value, list) else totals.get(name, 0) + value
     finally:
-        cluster.drop()
-    return sums
+        transport.close()
+    return totals

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
 import socket
 import threading
@@ -10,129 +11,209 @@ import typing
 
 from apus.errors import Unavailable
 from apus.forks import fork_guard
-from apus.transport.http import Address, Response, ResponseParser, build_request, encode_body, tls_context
-from apus.transport.nodes import NodeList, backoff_delays
+from apus.transport.http import (
+    Address,
+    Response,
+    ResponseParser,
+    build_request,
+    check_tunnel,
+    is_stale,
+    liveness_request,
+    tls_context,
+    tunnel_request,
+)
+from apus.transport.nodes import RetryingTransport, run_blocking
+from apus.transport.pool import ConnectionPool
+from apus.transport.timeouts import AttemptDeadline
+
+_SOCKET_BYTES = 1 << 16
+
+
+def _resolve(address: Address, timeout: float) -> list[typing.Any]:
+    """Looks a host name up in a thread, because `getaddrinfo` has no timeout."""
+    with contextlib.suppress(socket.gaierror):
+        return socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    result: concurrent.futures.Future[list[typing.Any]] = concurrent.futures.Future()
+
+    def look_up() -> None:
+        try:
+            result.set_result(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM))
+        except OSError as error:
+            result.set_exception(error)
+
+    thread = threading.Thread(target=look_up, name="apus-resolver", daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:
+        # No thread can start while the interpreter shuts down, and `atexit` functions may still submit tasks.
+        look_up()
+    else:
+        thread.join(timeout)
+    if not result.done():
+        raise TimeoutError("the DNS lookup timed out")
+    return result.result()
 
 
 class Connection:
-    """To one node, for one thread."""
+    """A connection to one node. It connects on first use, and carries one request at a time."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
         self.sock: socket.socket | None = None
-        self.timeout: float | None = None
+        self.idle_since = 0.0
         self.is_cut = False
 
-    def connect(self) -> socket.socket:
-        failure = OSError("it has no address")
-        for family, kind, protocol, _, address in socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM):
+    @property
+    def is_open(self) -> bool:
+        return self.sock is not None
+
+    def request(self, method: str, request: bytes, deadline: AttemptDeadline) -> Response:
+        """Reconnects once if the server closed the connection while it was idle. Closes the connection on any exception."""
+        try:
+            response = None
+            if self.sock:
+                parser = ResponseParser(method)
+                try:
+                    response = self._exchange(self.sock, request, parser, deadline)
+                except OSError as error:
+                    if not is_stale(error, parser):
+                        raise
+            if not response or response.status == 408:
+                self.close()
+                response = self._exchange(self._connect(deadline), request, ResponseParser(method), deadline)
+        except BaseException:
+            # A later request must not read the response to this one.
+            self.close()
+            raise
+        if response.is_last:
+            self.close()
+        self.idle_since = time.monotonic()
+        return response
+
+    def _connect(self, deadline: AttemptDeadline) -> socket.socket:
+        sock = self._connect_tcp(self.address.proxy or self.address, deadline)
+        if self.address.is_secure:
+            if self.address.proxy:
+                check_tunnel(self._exchange(sock, tunnel_request(self.address), ResponseParser("CONNECT"), deadline))
             with fork_guard.lock:
-                self.sock = socket.socket(family, kind, protocol)
-                fork_guard.sockets.add(self.sock)
+                sock = self.sock = tls_context().wrap_socket(sock, server_hostname=self.address.host, do_handshake_on_connect=False)
+                fork_guard.sockets.add(sock)
+            deadline.restart()
+            sock.settimeout(deadline.remaining())
+            sock.do_handshake()
+        deadline.restart()
+        return sock
+
+    def _connect_tcp(self, peer: Address, deadline: AttemptDeadline) -> socket.socket:
+        failure = OSError("the host name has no address")
+        candidates = _resolve(peer, deadline.remaining())
+        for index, (family, kind, protocol, _, socket_address) in enumerate(candidates):
             try:
-                self.sock.settimeout(self.timeout)
+                with fork_guard.lock:
+                    sock = self.sock = socket.socket(family, kind, protocol)
+                    fork_guard.sockets.add(sock)
+                # An unreachable address must leave time for the others.
+                sock.settimeout(deadline.remaining() / (len(candidates) - index))
                 if self.is_cut:
-                    raise ConnectionAbortedError("it is not wanted any more")
-                self.sock.connect(address)
-                self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if self.address.is_secure:
-                    with fork_guard.lock:
-                        secure = self.sock = tls_context().wrap_socket(self.sock, server_hostname=self.address.host, do_handshake_on_connect=False)
-                        fork_guard.sockets.add(secure)
-                    secure.do_handshake()
-                return self.sock
+                    raise ConnectionAbortedError("the request was abandoned")
+                sock.connect(socket_address)
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                return sock
             except OSError as error:
                 self.close()
                 failure = error
         raise failure
 
-    def request(self, method: str, request: bytes) -> Response:
-        opened = self.sock or self.connect()
-        opened.sendall(request)
-        reader = ResponseParser(method)
-        while (answer := reader.take(opened.recv(1 << 16))) is None:
-            pass
-        if answer.is_last:
-            self.close()
-        return answer
+    def _exchange(self, sock: socket.socket, request: bytes, parser: ResponseParser, deadline: AttemptDeadline) -> Response:
+        sent = 0
+        while True:
+            try:
+                sock.settimeout(deadline.remaining())
+                if sent < len(request):
+                    sent += (count := sock.send(request[sent:sent + _SOCKET_BYTES]))
+                    deadline.extend(count)
+                elif response := parser.take(data := sock.recv(_SOCKET_BYTES)):
+                    return response
+                else:
+                    deadline.extend(len(data))
+            except TimeoutError:
+                if not self._is_node_alive(deadline.probe_deadline()):
+                    raise
+                deadline.grant_extension()
+
+    def _is_node_alive(self, deadline: AttemptDeadline | None) -> bool:
+        with contextlib.suppress(OSError), contextlib.closing(Connection(self.address)) as probe:
+            return deadline is not None and probe.request("GET", liveness_request(self.address), deadline).status == 200
+        return False
 
     def close(self) -> None:
-        opened, self.sock = self.sock, None
-        if opened:
-            opened.close()
+        sock, self.sock = self.sock, None
+        if sock:
+            sock.close()
+
+    # Closing a client is optional, so dropping one must not cause a `ResourceWarning`.
+    __del__ = close
 
     def cut(self) -> None:
-        """Has whoever waits for it go on at once. From any thread, and from signal handlers."""
+        """Interrupts the request in progress. Safe to call from any thread, and from signal handlers."""
         self.is_cut = True
-        if opened := self.sock:
+        if sock := self.sock:
             with contextlib.suppress(OSError):
-                # One with TLS would forget its keys while another thread still reads.
-                socket.socket.shutdown(opened, socket.SHUT_RDWR)
+                # `SSLSocket.shutdown` would discard the TLS state while another thread still reads.
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
 
-class Transport(NodeList):
-    """Connections to whichever node answers, one for each thread."""
+class Transport(RetryingTransport):
+    """Blocking requests with failover. All threads share one pool of connections."""
 
     def _reset(self) -> None:
         super()._reset()
-        self.local = threading.local()
+        self.pool: ConnectionPool[Connection] = ConnectionPool()
+        self.reserved = threading.local()
 
     def connection(self, timeout: float) -> Connection:
+        """Reserves the connection for this thread's next request, so that another thread can `cut` it."""
+        connection = self.reserved.connection = self._take(self.addresses[self.current])
+        return connection
+
+    def _take(self, address: Address) -> Connection:
         fork_guard.check()
-        address = self.addresses[self.current]
-        held: Connection | None = getattr(self.local, "held", None)
-        if held is None or held.address != address:
-            self.drop()
-            held = self.local.held = Connection(address)
-        if held.sock and held.timeout != timeout:
-            held.sock.settimeout(timeout)
-        held.timeout = timeout
-        return held
-
-    def drop(self) -> None:
-        held: Connection | None = getattr(self.local, "held", None)
-        if held:
-            held.close()
-        self.local.held = None
-
-    def fail(self, failed: int) -> None:
-        self.drop()
-        super().fail(failed)
+        reserved: Connection | None = vars(self.reserved).pop("connection", None)
+        if reserved and reserved.address is address:
+            return reserved
+        return self.pool.take(address) or Connection(address)
 
     def request_once(
         self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
-        """Asks one node. `read` has what it raises."""
+        """Sends a request to the current node. See `AttemptDeadline` for `timeout`, and `read` for the exceptions."""
         node = self.current
-        address = self.addresses[node]
+        request = build_request(self.addresses[node], method, path, body, headers)
+        connection = self._take(self.addresses[node])
         try:
-            answer = self.connection(timeout).request(method, build_request(address, method, path, body, headers))
+            response = connection.request(method, request, AttemptDeadline(timeout))
+            return self.read(node, response.status, response.retry_after, response.body, required)
         except OSError as error:
-            self.fail(node)
-            raise Unavailable(f"{address.name}: {error or type(error).__name__}") from error
-        except BaseException:
-            # Nobody may get the answer that is still to come.
-            self.drop()
+            raise self.connection_failed(node, error) from error
+        except Unavailable:
+            # Behind a load balancer, a new connection may reach another node.
+            connection.close()
             raise
-        return self.read(node, answer.status, answer.retry_after, answer.body, required)
+        finally:
+            if connection.is_cut:
+                connection.close()
+            self.pool.release(connection, self.addresses[self.current])
 
-    def request(
-        self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, required: dict[str, type] | None = None,
-        headers: dict[str, str] | None = None,
-    ) -> typing.Any:
-        """Asks one node after the other until one answers, or `timeout` is over."""
-        data = encode_body(body)
-        deadline = time.monotonic() + timeout
-        pauses = backoff_delays(deadline)
-        while True:
-            try:
-                return self.request_once(method, path, data, max(1, min(10, deadline - time.monotonic())) + wait, required=required, headers=headers)
-            except Unavailable:
-                if (pause := next(pauses, None)) is None:
-                    raise
-            self.sleep(pause)
+    def request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
+        """See `request_with_retries`."""
+        return run_blocking(self.request_with_retries(method, path, body, **options))
 
     @staticmethod
     def sleep(seconds: float) -> None:
         time.sleep(seconds)
+
+    def close(self) -> None:
+        """Closes the idle connections. A later request opens a new one."""
+        fork_guard.check()
+        self.pool.close()

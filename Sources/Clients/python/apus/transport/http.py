@@ -19,30 +19,32 @@ from apus.options import option_to_json
 
 
 class Address(typing.NamedTuple):
-    """Of a node, or of a proxy before it."""
+    """The address of a node, or of a proxy."""
 
     host: str
     port: int
-    #: Below which the proxy has the node.
+    #: The path prefix under which a reverse proxy serves the node.
     path: str
     is_secure: bool
-    #: `Host`, and who asks: the login of a proxy, which then has to add a token itself, or else the token.
+    #: `Host` and `Authorization`. A login in the URL replaces the token, which the reverse proxy must then add.
     headers: dict[str, str]
+    #: The forward proxy through which the node is reached.
+    proxy: Address | None = None
 
     @classmethod
     def of(cls, url: str, token: str = "") -> Address:
         parts = urllib.parse.urlsplit(url if "//" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is no address of a node: expected one such as http://127.0.0.1:8000")
+            raise ValueError(f"{url!r} is not a valid node address: expected a URL such as http://127.0.0.1:8000")
         is_secure = parts.scheme == "https"
         login = f"{urllib.parse.unquote(parts.username or '')}:{urllib.parse.unquote(parts.password or '')}"
         headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if parts.username else {}
         if token:
             headers.setdefault("Authorization", f"Bearer {token}")
         host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname.encode("idna").decode()
-        usual = 443 if is_secure else 80
-        headers["Host"] = host if parts.port in (None, usual) else f"{host}:{parts.port}"
-        return cls(parts.hostname, parts.port or usual, parts.path.rstrip("/"), is_secure, headers)
+        default_port = 443 if is_secure else 80
+        headers["Host"] = host if parts.port in (None, default_port) else f"{host}:{parts.port}"
+        return cls(parts.hostname, parts.port or default_port, parts.path.rstrip("/"), is_secure, headers)
 
     @property
     def name(self) -> str:
@@ -51,7 +53,7 @@ class Address(typing.NamedTuple):
 
 @functools.cache
 def tls_context() -> ssl.SSLContext:
-    """Believes whom the system does, or `SSL_CERT_FILE`."""
+    """Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`."""
     return ssl.create_default_context()
 
 
@@ -59,97 +61,117 @@ class Response(typing.NamedTuple):
     status: int
     retry_after: str | None
     body: bytes
-    #: Its connection takes no further request.
+    #: The connection cannot be reused.
     is_last: bool
 
 
 class ResponseParser:
-    """Reads one answer in HTTP/1.1 from what a connection brings, for threads and for event loops.
+    """Parses one HTTP/1.1 response incrementally, for both the blocking and the async transport.
 
-    With `http.client` a request takes twice the processor time, and leaves in two packets.
+    `http.client` needs twice the CPU time for a request, and sends it in two packets.
     """
 
     STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
-    #: Of a head, or of the line before a chunk.
+    #: The size limit of the response head, and of a chunk's size line.
     HEAD_BYTES = 1 << 16
+    #: The size limit of the body. A node buffers no more than this for all of its responses together.
+    BODY_BYTES = 256 << 20
 
     def __init__(self, method: str) -> None:
         self.method = method
-        self.received = bytearray()
-        self.has_ended = False
-        self.steps = self.answer()
+        self.buffer = bytearray()
+        self.has_data = False
+        self.is_eof = False
+        self.steps = self._response()
 
     def take(self, data: bytes) -> Response | None:
-        """No data: the connection has ended. None: there is more to come. Raises `ConnectionError` if there will be no answer."""
-        self.received += data
-        self.has_ended = not data
+        """Consumes received bytes, where empty `data` means EOF. Returns None until the response is complete.
+
+        Raises `ConnectionError` if the response is invalid or truncated.
+        """
+        self.buffer += data
+        self.has_data, self.is_eof = self.has_data or bool(data), not data
         try:
             next(self.steps)
-        except StopIteration as end:
-            return typing.cast(Response, end.value)
+        except StopIteration as stop:
+            return typing.cast(Response, stop.value)
         if not data:
-            raise ConnectionResetError("it has closed the connection")
+            raise ConnectionResetError("the server closed the connection")
         return None
 
-    def answer(self) -> collections.abc.Generator[None, None, Response]:
+    def _response(self) -> collections.abc.Generator[None, None, Response]:
         status = 100
         while status < 200:
-            first, *lines = (yield from self.until(b"\r\n\r\n")).split(b"\r\n")
-            if not (found := self.STATUS.match(first)):
-                raise ConnectionError(f"its answer is no HTTP: {first[:80]!r}")
-            status, is_old = int(found[2]), found[1] == b"0"
-        told = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
-        connection = told.get(b"connection", b"").lower()
-        is_last = b"close" in connection or is_old and b"keep-alive" not in connection
+            status_line, *lines = (yield from self._until(b"\r\n\r\n")).split(b"\r\n")
+            if not (match := self.STATUS.match(status_line)):
+                raise ConnectionError(f"the response is not HTTP: {status_line[:80]!r}")
+            status, is_http_1_0 = int(match[2]), match[1] == b"0"
+        if self.method == "CONNECT":
+            return Response(status, None, b"", status >= 300)
+        headers = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
+        connection = headers.get(b"connection", b"").lower()
+        is_last = b"close" in connection or is_http_1_0 and b"keep-alive" not in connection
         if self.method == "HEAD" or status in (204, 304):
             body = b""
-        elif b"chunked" in told.get(b"transfer-encoding", b"").lower():
-            body = yield from self.chunks()
-        elif b"content-length" in told:
-            body = yield from self.exactly(self.length(told[b"content-length"], 10))
+        elif b"chunked" in headers.get(b"transfer-encoding", b"").lower():
+            body = yield from self._chunks()
+        elif b"content-length" in headers:
+            self._check_size(size := self._length(headers[b"content-length"], 10))
+            body = yield from self._exactly(size)
         else:
-            while not self.has_ended:
+            while not self.is_eof:
+                self._check_size(len(self.buffer))
                 yield
-            body, is_last = bytes(self.received), True
-        return Response(status, told.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.received))
+            body, is_last = bytes(self.buffer), True
+        return Response(status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer))
 
-    def chunks(self) -> collections.abc.Generator[None, None, bytes]:
-        chunks = []
-        while size := self.length((yield from self.until(b"\r\n")).partition(b";")[0].strip(), 16):
-            chunks.append((yield from self.exactly(size + 2))[:-2])
-        while (yield from self.until(b"\r\n")):
+    def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
+        body = bytearray()
+        while size := self._length((yield from self._until(b"\r\n")).partition(b";")[0].strip(), 16):
+            self._check_size(len(body) + size)
+            body += (yield from self._exactly(size + 2))[:-2]
+        while (yield from self._until(b"\r\n")):
             pass
-        return b"".join(chunks)
+        return bytes(body)
 
-    def until(self, end: bytes) -> collections.abc.Generator[None, None, bytes]:
-        while (place := self.received.find(end, 0, self.HEAD_BYTES)) < 0:
-            if len(self.received) >= self.HEAD_BYTES:
-                raise ConnectionError(f"its answer is no HTTP: {bytes(self.received[:80])!r}")
+    def _until(self, delimiter: bytes) -> collections.abc.Generator[None, None, bytes]:
+        while (position := self.buffer.find(delimiter, 0, self.HEAD_BYTES)) < 0:
+            if len(self.buffer) >= self.HEAD_BYTES:
+                raise ConnectionError(f"the response is not HTTP: {bytes(self.buffer[:80])!r}")
             yield
-        text = bytes(self.received[:place])
-        del self.received[:place + len(end)]
+        text = bytes(self.buffer[:position])
+        del self.buffer[:position + len(delimiter)]
         return text
 
-    def exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
-        while len(self.received) < count:
+    def _exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
+        while len(self.buffer) < count:
             yield
-        text = bytes(memoryview(self.received)[:count])
-        del self.received[:count]
+        text = bytes(memoryview(self.buffer)[:count])
+        del self.buffer[:count]
         return text
+
+    def _check_size(self, size: int) -> None:
+        if size > self.BODY_BYTES:
+            raise ConnectionError(f"the response body exceeds {self.BODY_BYTES} bytes: check that this address is an Apus node")
 
     @staticmethod
-    def length(text: bytes, base: int) -> int:
+    def _length(text: bytes, base: int) -> int:
         with contextlib.suppress(ValueError):
             if text.isalnum():
                 return int(text, base)
-        raise ConnectionError(f"its answer has no length: {text[:80]!r}")
+        raise ConnectionError(f"the response has an invalid length: {text[:80]!r}")
+
+
+def is_stale(error: OSError, parser: ResponseParser) -> bool:
+    """Whether an error on a reused connection suggests that the server closed it while it was idle. So does status 408."""
+    return not parser.has_data and not isinstance(error, TimeoutError)
 
 
 class RawBody(bytes):
-    """A body that is sent as it is."""
+    """A request body that is sent without JSON encoding."""
 
 
-#: What a request wants whose answer is no JSON.
+#: Pass this as `required` to get the response body as bytes.
 RAW_RESPONSE: dict[str, type] = {}
 
 
@@ -158,31 +180,54 @@ def encode_body(body: typing.Any) -> bytes | None:
 
 
 def quote_header(text: str) -> str:
-    """A text in a header, by RFC 9651."""
+    """Encodes a string for a structured header field (RFC 9651)."""
     if text.isascii() and text.isprintable():
         return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
     return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in safe_text(text).encode()) + '"'
 
 
 def path_segment(name: typing.Any) -> str:
-    """An id or a name as one part of a path. It may come from a stranger, as from the URL of a page."""
+    """Escapes an id or a name, which may be untrusted input, as one path segment."""
     text = f"{option_to_json(name)}"
-    # A proxy may undo the escapes, and then follows the dots to another route.
+    # A proxy may decode the escapes and then resolve the dots to another route.
     if not text or {".", ".."} & set(text.split("/")):
-        raise Refused(404, {"status": 404, "detail": f"{text!r} can be no name and no id"})
+        raise Refused(404, {"status": 404, "detail": f"{text!r} is not a valid name or id"})
     return urllib.parse.quote(text, safe="")
 
 
 def request_head(address: Address, method: str, path: str, headers: dict[str, str]) -> bytes:
-    """A request up to the length of its body."""
+    """The request line and the headers, without `Content-Length` and the final line breaks."""
     target = urllib.parse.quote(address.path + path, safe=string.punctuation)
+    if address.proxy and not address.is_secure:
+        target, headers = f"http://{address.headers['Host']}{target}", headers | _proxy_headers(address)
     lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
     for line in lines:
         if "\r" in line or "\n" in line:
-            raise ValueError(f"a line of a request must not have a line break: {line!r}")
+            raise ValueError(f"a request header must not contain a line break: {line!r}")
     return "\r\n".join(lines).encode()
 
 
 def build_request(address: Address, method: str, path: str, body: bytes | None, headers: dict[str, str] | None) -> bytes:
     head = request_head(address, method, path, ({"Content-Type": "application/json"} if body else {}) | (headers or {}))
     return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body or b""), body or b"")
+
+
+def liveness_request(address: Address) -> bytes:
+    return build_request(address, "GET", "/livez", None, None)
+
+
+def _proxy_headers(address: Address) -> dict[str, str]:
+    login = address.proxy.headers.get("Authorization") if address.proxy else None
+    return {"Proxy-Authorization": login} if login else {}
+
+
+def tunnel_request(address: Address) -> bytes:
+    """The CONNECT request for a node behind a forward proxy. It has no token, because it is sent in clear text."""
+    authority = address.name.encode("idna").decode()
+    headers = "".join(f"{name}: {value}\r\n" for name, value in ({"Host": authority} | _proxy_headers(address)).items())
+    return f"CONNECT {authority} HTTP/1.1\r\n{headers}\r\n".encode()
+
+
+def check_tunnel(response: Response) -> None:
+    if response.status >= 300:
+        raise ConnectionError(f"the proxy rejected CONNECT with status {response.status}")
