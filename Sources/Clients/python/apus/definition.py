@@ -12,7 +12,7 @@ import operator
 import types
 import typing
 
-from apus.aliases import Handler, R
+from apus.aliases import Duration, Handler, R
 from apus.callables import caches_coroutines, is_async_callable, task_signature, task_type_hints, underlying_function
 from apus.codec import current_codec
 from apus.context import Context
@@ -176,7 +176,7 @@ class Definition:
         elif callable(options.get("unique")):
             resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
         self._check_unique(resolved)
-        return Call(self, payload, options_to_json(resolved), size, steps)
+        return Call(self, payload, options_to_json(resolved), size, steps, options.get("submit_timeout"))
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:
@@ -311,6 +311,7 @@ class Call(typing.Generic[R]):
     size: int = dataclasses.field(default=0, compare=False, repr=False)
     #: The arguments that are workflow steps, or lists of steps.
     promised: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
+    submit_timeout: Duration | None = dataclasses.field(default=None, compare=False)
 
     def __repr__(self) -> str:
         return f"{self.definition.name}.call({self.payload!r})"

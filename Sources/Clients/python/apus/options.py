@@ -10,6 +10,7 @@ import typing
 
 from apus.aliases import Computed, Duration
 from apus.serialization import to_seconds
+from apus.transport.timeouts import check_timeout
 
 if typing.TYPE_CHECKING:
     from apus.tasks import TaskHandle
@@ -65,6 +66,8 @@ class Options(typing.TypedDict, total=False):
     depends_on: collections.abc.Sequence[TaskId | dict[str, str]]
     on_dependency_failure: str
     callback_url: str | Computed[str]
+    #: How long `submit` may take before it raises `Unavailable`. It is not sent to the node.
+    submit_timeout: Duration | None
 
 
 class Policy(Options, total=False):
@@ -97,12 +100,12 @@ def option_to_json(value: typing.Any) -> typing.Any:
     if isinstance(value, TaskReference):
         return value.id
     if isinstance(value, dict):
-        return options_to_json(value)
+        return {name: option_to_json(member) for name, member in value.items()}
     return [option_to_json(element) for element in value] if isinstance(value, (list, tuple)) else value
 
 
 def options_to_json(options: collections.abc.Mapping[str, typing.Any]) -> dict[str, typing.Any]:
-    return {name: option_to_json(value) for name, value in options.items()}
+    return {name: option_to_json(value) for name, value in options.items() if name != "submit_timeout"}
 
 
 def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], owner: str) -> dict[str, typing.Any]:
@@ -110,6 +113,8 @@ def check_option_names(options: dict[str, typing.Any], names: collections.abc.It
         if name not in names:
             similar = difflib.get_close_matches(name, names, 1)
             raise TypeError(f"{owner}: there is no option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
+    if options.get("submit_timeout") is not None:
+        check_timeout(options["submit_timeout"], f"{owner}: submit_timeout")
     return options
 
 
