@@ -96,7 +96,7 @@ def test_the_path_and_the_login_of_a_proxy_go_with_each_request(run):
         assert program.code() == 0, program.output
     assert [path for path, _ in stranger.requests] == ["/api/queues", "/api/queues", "/apus/api/queues", "/a/b/api/queues"]
     assert stranger.logins == [None, None, None, "Basic bWU6cEBzcw=="]
-    assert "is no address of a node" in program.output
+    assert "is not a valid node address" in program.output
 
 
 def test_an_id_from_a_stranger_leads_to_no_other_route(run):
@@ -173,8 +173,8 @@ def test_a_large_result_that_cannot_be_fetched_is_no_none(run):
             """, *[server.url for server in servers[1:]], url=servers[0].url)
         assert program.code() == 0, program.output
     assert program.output.splitlines() == [
-        "x", "Unavailable task 1 is completed, and none of ['node-1'], which keep its result, answers",
-        "TaskFailed task 1 is completed: result_lost: nobody has its result of 100000 bytes any more", "None"]
+        "x", "Unavailable task 1 is completed, but the nodes that store its result do not respond: ['node-1']",
+        "TaskFailed task 1 is completed: result_lost: no node has its result of 100000 bytes any more", "None"]
 
 
 def test_how_long_a_key_is_kept(run):

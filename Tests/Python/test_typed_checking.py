@@ -99,6 +99,35 @@ whole: int = flow.submit()[last].result()
 part: str = flow.submit()[last].result()  # wrong
 
 
+@apus.task
+def discard(size: Size, reason: str = "") -> None:
+    pass
+
+
+@apus.task
+async def forget(anything: object) -> None:
+    pass
+
+
+flow.add(resize.call(Path("a.png")), undo=discard)
+flow.add(resize.call(Path("a.png")), undo=discard.with_options(priority="high"), ref="a")
+flow.add(resize.call(Path("a.png")), undo=forget)
+flow.add(resize.call(Path("a.png")), undo=report)
+flow.add(resize.call(Path("a.png")), undo=free)
+flow.add(resize.call(Path("a.png")), undo=plain.call(Path("b.png")))
+flow.add(resize.call(Path("a.png")), undo="noop")
+flow.add("echo", 1, undo=discard)
+flow.add(resize.call(Path("a.png")), undo=plain)  # wrong
+flow.add(resize.call(Path("a.png")), undo=area)  # wrong
+flow.add(report.call(), undo=discard)  # wrong
+flow.add(report.call(), undo=print)  # wrong
+resize.with_options(submit_timeout=datetime.timedelta(seconds=2))
+resize.with_options(submit_timeout="2")  # wrong
+if progress := report.submit().progress():
+    fraction: float = progress.fraction
+    note: str = progress.note  # wrong
+
+
 async def main() -> None:
     size: Size = await (await resize.asubmit(Path("a.png"))).aresult()
     report().upper()  # wrong

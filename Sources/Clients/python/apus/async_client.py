@@ -6,37 +6,52 @@ import asyncio
 import os
 import typing
 
+from apus.aliases import Duration
 from apus.client import Client
 from apus.operations import Operations
 from apus.options import options_to_json
 from apus.outbox import insert_task_async
+from apus.transport.nodes import resolved
 from apus.transport.streams import AsyncTransport
+
+_AsyncClientType = typing.TypeVar("_AsyncClientType", bound="AsyncClient")
 
 
 class AsyncClient(Operations):
-    """Submits tasks, and gets their results, on event loops. It has the functions of `Client`, which says more of each."""
+    """The async version of `Client`, with the same methods. It can be shared between event loops."""
 
-    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+    def __init__(self, *nodes: str, timeout: Duration | None = None, token: str | None = None) -> None:
         super().__init__(AsyncTransport(nodes, token), timeout)
 
     @classmethod
     def _over(cls, nodes: typing.Any) -> AsyncClient:
-        made = cls.__new__(cls)
-        Operations.__init__(made, nodes)
-        return made
+        """A client that uses an existing transport."""
+        client = cls.__new__(cls)
+        Operations.__init__(client, nodes)
+        return client
+
+    async def aclose(self) -> None:
+        """Closes the idle connections of the running event loop. The client remains usable."""
+        await resolved(self._nodes.close())
+
+    async def __aenter__(self: _AsyncClientType) -> _AsyncClientType:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
 
     async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
         return str(await insert_task_async(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
-        """In a thread, since files make it wait."""
-        return await asyncio.to_thread(self._in_thread().backup, path, **options)
+        """Runs `Client.backup` in a thread, because file I/O blocks."""
+        return await asyncio.to_thread(self._blocking_client().backup, path, **options)
 
     async def restore(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
-        """In a thread, too."""
-        return await asyncio.to_thread(self._in_thread().restore, path, **options)
+        """Runs `Client.restore` in a thread."""
+        return await asyncio.to_thread(self._blocking_client().restore, path, **options)
 
-    def _in_thread(self) -> Client:
+    def _blocking_client(self) -> Client:
         client = Client._over(self._nodes)
         client.timeout = self.timeout
         return client

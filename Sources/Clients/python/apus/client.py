@@ -8,7 +8,7 @@ import functools
 import os
 import typing
 
-from apus.aliases import A, Async, P, R
+from apus.aliases import A, Async, Duration, P, R
 from apus.backups import restore_backup, write_backup
 from apus.definition import Call
 from apus.operations import Operations
@@ -17,47 +17,57 @@ from apus.outbox import insert_task
 from apus.registry import default_registry
 from apus.tasks import TaskHandle
 from apus.transport.blocking import Transport
+from apus.transport.nodes import run_blocking
+
+_ClientType = typing.TypeVar("_ClientType", bound="Client")
 
 
 def blocking(
-    steps: collections.abc.Callable[typing.Concatenate[Operations, P], Async[A]],
+    operation: collections.abc.Callable[typing.Concatenate[Operations, P], Async[A]],
 ) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
-    """The same in the thread that asks: over `_Nodes` no step ever waits for a loop."""
+    """Turns an operation into a method of `Client`."""
 
-    @functools.wraps(steps)
-    def run(self: Client, /, *arguments: P.args, **named: P.kwargs) -> A:
-        try:
-            steps(self._operations, *arguments, **named).send(None)
-        except StopIteration as end:
-            return typing.cast(A, end.value)
-        raise RuntimeError("it waits for an event loop")
+    @functools.wraps(operation)
+    def run(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> A:
+        return run_blocking(operation(self._operations, *args, **kwargs))
 
     return run
 
 
 class Client:
-    """Submits tasks, and gets their results. One for all threads. Without an address it asks the nodes of `APUS_URL`.
+    """Submits tasks and gets their results. It is safe to share between threads, and to use after a fork.
 
-    `token` is for a cluster that wants one; without it, that of `APUS_TOKEN` is sent, if there is one.
+    `nodes` defaults to `APUS_URL`, `token` to `APUS_TOKEN`, and `timeout` to `APUS_TIMEOUT` or 30 seconds.
     """
 
-    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+    def __init__(self, *nodes: str, timeout: Duration | None = None, token: str | None = None) -> None:
         self._operations = Operations(Transport(nodes, token), timeout)
 
     @classmethod
     def _over(cls, nodes: typing.Any) -> Client:
-        made = cls.__new__(cls)
-        made._operations = Operations(nodes)
-        return made
+        """A client that uses an existing transport."""
+        client = cls.__new__(cls)
+        client._operations = Operations(nodes)
+        return client
 
     @property
     def timeout(self) -> float:
-        """For how long nodes are asked until one answers, in seconds."""
+        """How many seconds a request may take, including its retries, before it raises `Unavailable`. 0 means one attempt of 1 s."""
         return self._operations.timeout
 
     @timeout.setter
-    def timeout(self, seconds: float) -> None:
-        self._operations.timeout = seconds
+    def timeout(self, timeout: Duration | None) -> None:
+        self._operations.timeout = timeout
+
+    def close(self) -> None:
+        """Closes the idle connections. The client remains usable."""
+        self._operations._nodes.close()
+
+    def __enter__(self: _ClientType) -> _ClientType:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     submit = blocking(Operations.submit)
     submit_many = blocking(Operations.submit_many)
@@ -76,40 +86,40 @@ class Client:
     _ended = blocking(Operations.ended)
 
     def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        """Submits a task if the transaction of a cursor commits, and else not. Returns the task's idempotency key.
+        """Submits a task only if the cursor's transaction commits. Returns the task's idempotency key.
 
-        No node is asked: the task is a row of the table `apus_outbox`, until a `Relay` has sent it.
+        No node is contacted: the task waits in the table `apus_outbox` until a `Relay` sends it.
         """
         return str(insert_task(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     def backup(self, path: str | os.PathLike[str], *, only_settings: bool = False) -> dict[str, typing.Any]:
-        """Writes settings, keys, tasks and workflows to a file, which gets its name when it is whole. Returns its last line: the counts."""
+        """Writes settings, keys, tasks and workflows to a file, which is replaced atomically. Returns the counts from its last line."""
         return dict(write_backup(self._operations._nodes, self.timeout, path, only_settings))
 
     def restore(
         self, path: str | os.PathLike[str], *, paused: bool = False, keep_settings: bool = False, foreign: bool = False,
     ) -> dict[str, typing.Any]:
-        """Takes a backup in, and returns the sums of what `POST /api/import` answers. Known tasks are passed over.
+        """Imports a backup, skipping tasks that the cluster already has. Returns the totals of the responses to `POST /api/import`.
 
-        A task that ended after its line was written runs again. Raises `ValueError`, and changes nothing, if the file is not whole.
+        A task that ended after its line was written runs again. Raises `ValueError`, and changes nothing, if the file is incomplete.
         """
         flags = {"paused": paused, "keep_settings": keep_settings, "foreign": foreign}
         return dict(restore_backup(self._operations._nodes, self.timeout, path, **flags))
 
 
 @functools.cache
-def _cached_client(kind: typing.Any, urls: str, token: str) -> typing.Any:
-    """One for each value of `APUS_URL` and `APUS_TOKEN`."""
+def _cached_client(kind: typing.Any, *settings: str | None) -> typing.Any:
+    """`settings` is only the cache key, so that a change of the environment takes effect."""
     return kind()
 
 
 def default_client(kind: typing.Any = Client) -> typing.Any:
-    """That of typed calls."""
+    """The client that typed calls use. `kind` is `Client` or `AsyncClient`."""
     if default_registry.nodes is not None:
         return kind._over(default_registry.nodes)
-    return _cached_client(kind, os.environ.get("APUS_URL", ""), os.environ.get("APUS_TOKEN", ""))
+    return _cached_client(kind, *map(os.environ.get, ("APUS_URL", "APUS_TOKEN", "APUS_TIMEOUT", "APUS_PROXY")))
 
 
-def submit_many(calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
-    """See `Client.submit_many`; `AsyncClient` has it, too."""
-    return typing.cast("list[TaskHandle[R]]", default_client().submit_many(calls))
+def submit_many(calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
+    """See `Client.submit_many`. On an event loop, use `AsyncClient.submit_many`."""
+    return typing.cast("list[TaskHandle[R]]", default_client().submit_many(calls, submit_timeout=submit_timeout))

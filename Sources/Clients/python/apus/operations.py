@@ -5,7 +5,6 @@ from __future__ import annotations
 import collections
 import collections.abc
 import contextlib
-import inspect
 import math
 import mimetypes
 import os
@@ -24,90 +23,129 @@ from apus.options import TaskId, option_to_json, options_to_json
 from apus.tasks import TaskHandle
 from apus.tracing import submission_headers
 from apus.transport.http import RAW_RESPONSE, RawBody, path_segment
+from apus.transport.nodes import resolved
+from apus.transport.timeouts import check_timeout, default_timeout, shortest_submit_timeout
 
 if typing.TYPE_CHECKING:
     from apus.workflows import Workflow, WorkflowHandle
 
 
-class Operations:
-    """What clients do, whoever waits for the answers: `ask` and `rest` of `nodes` may be `async` or not."""
+#: A long poll hides a silent node for as long as it lasts. The first one is shorter, because the node has not responded yet.
+_FIRST_POLL_SECONDS = 0.5
+_POLL_SECONDS = 5
+#: How long after the end of a wait its last response may arrive.
+_RESPONSE_GRACE_SECONDS = 0.5
 
-    def __init__(self, nodes: typing.Any, timeout: float = 30) -> None:
+
+class _UnavailableWhileWaiting(Unavailable, TimeoutError):
+    """The timeout of a wait expired while no node responded. Callers may handle it as either exception."""
+
+
+class Operations:
+    """The operations of a client. `nodes` is a blocking or an async transport."""
+
+    def __init__(self, nodes: typing.Any, timeout: Duration | None = None) -> None:
         self._nodes = nodes
         self.timeout = timeout
 
+    @property
+    def timeout(self) -> float:
+        """How many seconds a request may take, including its retries, before it raises `Unavailable`."""
+        return self._timeout
+
+    @timeout.setter
+    def timeout(self, timeout: Duration | None) -> None:
+        self._timeout = default_timeout() if timeout is None else check_timeout(timeout, "timeout", allow_zero=True)
+
     async def _request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
-        answer = self._nodes.request(method, path, body, timeout=self.timeout, **options)
-        return current_codec().read(await answer if inspect.isawaitable(answer) else answer)
+        options.setdefault("timeout", self._timeout)
+        return current_codec().read(await resolved(self._nodes.request(method, path, body, **options)))
 
     async def _sleep(self, seconds: float) -> None:
-        rest = self._nodes.sleep(seconds)
-        if inspect.isawaitable(rest):
-            await rest
+        await resolved(self._nodes.sleep(seconds))
 
-    def _keyed(self, body: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """With a key, so that a request can be repeated whose answer is lost. It is encoded once, so each repeat has the same bytes."""
+    def _with_idempotency_key(self, body: dict[str, typing.Any], timeout: float) -> dict[str, typing.Any]:
+        """Makes a submission safe to retry. The codec runs only once, so that every retry has the same bytes."""
         body = current_codec().write_tasks(body)
         if "idempotency_key" in body:
             return body
-        # As long as the request may be repeated, at least.
-        window = min(max(GENERATED_KEY_SECONDS, 2 * self.timeout), MAX_KEY_SECONDS)
+        # The node must remember the key for as long as the request may be retried.
+        window = min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
         return {"idempotency_key": f"{uuid.uuid4()}", "idempotency_window": window} | body
 
+    async def _submit(self, body: dict[str, typing.Any], submit_timeout: Duration | None, *, is_declared: bool) -> str:
+        timeout = self._timeout if submit_timeout is None else check_timeout(submit_timeout, "submit_timeout")
+        body = self._with_idempotency_key(body, timeout)
+        with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
+            response = await self._request(
+                "POST", "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
+        return str(response["id"])
+
     async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        """Submits a task, and returns its id once it is safe.
+        """Submits a task, and returns its id once the cluster has stored it.
 
-        `options` are the fields of `POST /api/tasks`: priority, queue, delay, max_retries ... If an answer is lost the request is
-        repeated under an idempotency key, so there is one task all the same. Nodes forget a key of yours after a day, and one that
-        this function makes after 10 minutes, unless `idempotency_window` says otherwise.
+        `options` are the fields of `POST /api/tasks`, such as `priority`, `queue` and `delay`, and `submit_timeout`, which replaces the
+        client's timeout. Retries use an idempotency key, so a lost response creates no duplicate. Nodes keep your own key for a day and
+        a generated key for 10 minutes, unless `idempotency_window` is set.
         """
-        body = self._keyed({"task_type": task_type, "payload": payload} | options_to_json(options))
-        with submission_headers([task_type], are_declared=False) as headers:
-            return str((await self._request("POST", "/api/tasks", body, headers=headers, required={"id": str}))["id"])
+        body = {"task_type": task_type, "payload": payload} | options_to_json(options)
+        return await self._submit(body, options.get("submit_timeout"), is_declared=False)
 
-    async def submit_many(self, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
-        """Submits calls of functions: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all of them are safe.
+    async def submit_many(self, calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
+        """Submits calls in batches: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all are stored.
 
-        They go in batches, of which no answer can be lost either. Raises `Refused`, which names the first call that the cluster does not
-        take; others may be submitted then.
+        `submit_timeout` bounds all batches together. Without it, each batch has the shortest `submit_timeout` of its calls, or the
+        client's timeout. `Refused` names the first call that the cluster rejected. After an exception, some calls may have been submitted.
         """
-        return await submit_in_batches(self, calls)
+        return await submit_in_batches(self, calls, shortest_submit_timeout(submit_timeout))
 
     async def submit_call(self, call: Call[R]) -> TaskHandle[R]:
-        """The same of one call."""
-        with submission_headers([call.definition.name]) as headers:
-            answer = await self._request("POST", "/api/tasks", self._keyed(call.body), headers=headers, required={"id": str})
-        return TaskHandle(answer["id"], call.definition)
+        """Submits one call."""
+        return TaskHandle(await self._submit(call.body, call.submit_timeout, is_declared=True), call.definition)
 
     async def task(self, id: str, wait: float = 0) -> dict[str, typing.Any]:
-        """All that is known of a task; with `wait`, once it has ended or so many seconds are over."""
-        wait = min(wait, 60)
-        answer = await self._request("GET", f"/api/tasks/{path_segment(id)}?wait={wait:g}", wait=wait, required={"status": str})
-        return typing.cast(dict[str, typing.Any], answer)
+        """Returns all fields of a task. With `wait`, it first waits up to that many seconds for the task to end."""
+        return await self._poll(id, min(wait, 60))
+
+    async def _poll(self, id: str, wait: float, deadline: float = math.inf) -> dict[str, typing.Any]:
+        wait = max(0, min(wait, deadline - time.monotonic()))
+        return await self._get_before(deadline, f"/api/tasks/{path_segment(id)}?wait={wait:g}", wait)
+
+    async def _get_before(self, deadline: float, path: str, wait: float = 0) -> dict[str, typing.Any]:
+        """Gets a task or a workflow for a caller that waits until `deadline`."""
+        # Even a wait of 0 s needs time for a response, and for one failover.
+        limit = max(deadline - time.monotonic(), _RESPONSE_GRACE_SECONDS) + _RESPONSE_GRACE_SECONDS
+        try:
+            response = await self._request("GET", path, wait=wait, limit=limit, is_idempotent=True, required={"status": str})
+        except Unavailable as error:
+            if limit > self._timeout and time.monotonic() < deadline:
+                raise
+            raise _UnavailableWhileWaiting(f"the wait timed out while no node was available: {error}") from error
+        return typing.cast(dict[str, typing.Any], response)
 
     async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
-        """All that is known of a task, once it has ended. Raises `TimeoutError` if it does not in time; None: it may take for ever."""
+        """Waits for a task to end, and returns all of its fields. Raises `TimeoutError` after `timeout` seconds; None means no limit."""
         timeout = math.inf if timeout is None else timeout
         deadline = time.monotonic() + timeout
-        while True:
-            task = await self.task(id, wait=max(0, min(20, deadline - time.monotonic())))
-            if task["status"] in FINAL_STATUSES:
-                return task
+        wait: float = _FIRST_POLL_SECONDS
+        while (task := await self._poll(id, wait, deadline))["status"] not in FINAL_STATUSES:
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"task {id} is still {task['status']} after {round(timeout, 2):g} s{await self._reason(id)}")
+            wait = _POLL_SECONDS
+        return task
 
     async def _reason(self, id: str) -> str:
-        """Why a task has not ended, if a node answers at once."""
+        """Explains why a task has not ended, if the first attempt to find out succeeds."""
         with contextlib.suppress(Refused, Unavailable):
-            answer = self._nodes.request("GET", f"/api/tasks/{path_segment(id)}/why", timeout=0, required={"detail": str})
-            return f": {(await answer if inspect.isawaitable(answer) else answer)['detail']}"
+            response = await resolved(self._nodes.request("GET", f"/api/tasks/{path_segment(id)}/why", timeout=0, required={"detail": str}))
+            return f": {response['detail']}"
         return ""
 
     async def result(self, id: str, timeout: float | None = 60) -> typing.Any:
-        """Waits for the result of a task; with `timeout=None` for ever.
+        """Waits for the result of a task. `timeout=None` means no limit.
 
-        Raises `TaskFailed` if it ends without one, `TimeoutError` if it does not end in time, and `Unavailable` if the nodes that keep a
-        large result do not answer.
+        Raises `TaskFailed` if the task ends without a result, `TimeoutError` if it does not end in time, and `Unavailable` if the cluster,
+        or the nodes that store a large result, do not respond.
         """
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         while True:
@@ -118,49 +156,49 @@ class Operations:
             if task["result"] is not None or size <= len("null"):
                 return current_codec().require_decoded(task["result"], "result")
             if not task.get("result_holders"):
-                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"nobody has its result of {size} bytes any more"}})
+                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"no node has its result of {size} bytes any more"}})
             if time.monotonic() >= deadline:
-                raise Unavailable(f"task {id} is completed, and none of {task['result_holders']}, which keep its result, answers")
+                raise Unavailable(f"task {id} is completed, but the nodes that store its result do not respond: {task['result_holders']}")
             await self._sleep(0.2)
 
     async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
-        """Everything else that nodes can do: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
+        """Sends any request of the HTTP API: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
         return await self._request(method, path, current_codec().write_tasks(body, path))
 
     async def cancel(self, id: str) -> None:
-        """Has a task end without a result. One that runs is told to stop."""
+        """Cancels a task. If it is running, its worker is told to stop it."""
         await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
 
     async def complete(self, id: TaskId, result: typing.Any = None) -> bool:
-        """Ends a task of the type `apus.wait` with a result. False: it had ended before, perhaps by this call, if an answer was lost."""
+        """Completes a task of type `apus.wait`. Returns False if it had already ended, possibly through an earlier try of this request."""
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/complete", {"result": result}))["recorded"])
 
     async def fail(self, id: TaskId, message: str = "", *, type: str = "rejected") -> bool:
-        """The same with a failure."""
+        """Like `complete`, but fails the task."""
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
 
     async def signal(self, name: str, value: typing.Any = True, *, ttl: Duration | None = None) -> bool:
-        """Gives a signal its value, for tasks that wait for it now or within `ttl` (a week). False: it had one before, which stays."""
+        """Sets a signal for tasks that wait for it now or within `ttl` (a week). Returns False, and keeps the old value, if it was set."""
         query = "" if ttl is None else f"?ttl={math.ceil(option_to_json(ttl))}"
         return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
 
     async def upload(
         self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
     ) -> str:
-        """Stores some bytes, or the file at a path, where each node can hand them out. Returns their id. `ttl`: for how long (a day)."""
+        """Stores bytes, or the file at a path, in the cluster for `ttl` (a day). Returns an id for `download`."""
         if not isinstance(file, (bytes, bytearray, memoryview)):
-            with open(file, "rb") as opened:  # noqa: ASYNC230  It is small.
+            with open(file, "rb") as opened:  # noqa: ASYNC230  The size is limited.
                 name, file = name or os.path.basename(file), opened.read(MAX_FILE_BYTES + 1)
         if len(content := RawBody(file)) > MAX_FILE_BYTES:
-            raise Refused(413, {"status": 413, "detail": f"a file may have {MAX_FILE_BYTES} bytes, this one has more"})
+            raise Refused(413, {"status": 413, "detail": f"the file exceeds the limit of {MAX_FILE_BYTES} bytes"})
         query = {"name": name, "ttl": None if ttl is None else math.ceil(option_to_json(ttl))}
         path = "/api/files?" + urllib.parse.urlencode({key: value for key, value in query.items() if value is not None}, quote_via=urllib.parse.quote)
-        guessed, packing = mimetypes.guess_type(name or "")
-        headers = {"Content-Type": content_type or (None if packing else guessed) or "application/octet-stream"}
+        guessed_type, encoding = mimetypes.guess_type(name or "")
+        headers = {"Content-Type": content_type or (None if encoding else guessed_type) or "application/octet-stream"}
         return str((await self._request("POST", path.rstrip("?"), content, headers=headers, wait=FILE_TRANSFER_SECONDS, required={"id": str}))["id"])
 
     async def download(self, id: str) -> bytes:
-        """What `upload` has stored."""
+        """Returns the content of a file that `upload` stored."""
         return bytes(await self._request("GET", f"/api/files/{path_segment(id)}", wait=FILE_TRANSFER_SECONDS, required=RAW_RESPONSE))
 
     async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
@@ -168,9 +206,9 @@ class Operations:
         return await workflow._send(self)
 
     async def retry(self, id: TaskId, payloads: collections.abc.Mapping[str, typing.Any] | None = None, /, **more: typing.Any) -> None:
-        """Runs again what has not completed, of a workflow or of a task, and with other payloads if need be.
+        """Retries a task, or the steps of a workflow that have not completed, optionally with new payloads or calls.
 
-        Those of a workflow's steps go by their refs: `client.retry(order, pay=13)`. That of a task is `payload=13`. A call may stand for each.
+        Name a workflow's steps by their refs, as in `client.retry(order, pay=13)`, and a single task's payload as `payload=13`.
         """
         from apus.workflows import retry_with_payloads
 

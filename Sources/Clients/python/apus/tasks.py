@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import typing
 
 from apus.aliases import C, P, R, S
@@ -15,15 +16,33 @@ if typing.TYPE_CHECKING:
 
 
 @dataclasses.dataclass(frozen=True)
+class Progress:
+    """The latest report of a running attempt, from `apus.current.progress`."""
+
+    #: From 0 to 1.
+    fraction: float
+    note: str | None
+    #: When the cluster received the report.
+    at: datetime.datetime
+
+
+def _progress_of(task: dict[str, typing.Any]) -> Progress | None:
+    if not (report := task.get("progress")):
+        return None
+    # Python 3.10 does not parse the suffix "Z".
+    return Progress(float(report["fraction"]), report["note"], datetime.datetime.fromisoformat(report["at"].replace("Z", "+00:00")))
+
+
+@dataclasses.dataclass(frozen=True)
 class TaskHandle(TaskReference, typing.Generic[R]):
-    """A task that the cluster has. Its nodes are those of `APUS_URL`."""
+    """A submitted task. Its methods contact the nodes in `APUS_URL`."""
 
     id: str
-    #: What makes a value of the result; None: it is JSON.
+    #: Converts the result to the function's return type. If None, the result is plain JSON.
     definition: Definition | None = dataclasses.field(default=None, compare=False, repr=False)
 
     def result(self, timeout: float | None = 60) -> R:
-        """Waits for what the function returns; with `timeout=None` for ever. Raises what `Client.result` does."""
+        """Waits for the function's return value. See `Client.result` for `timeout` and the exceptions."""
         from apus.client import default_client
 
         return self._back(default_client().result(self.id, timeout))
@@ -38,7 +57,7 @@ class TaskHandle(TaskReference, typing.Generic[R]):
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits for its end, and returns its status then. Raises `TimeoutError` if it does not end in time."""
+        """Waits for the task to end, and returns its final status. Raises `TimeoutError` if it does not end in time."""
         from apus.client import default_client
 
         return str(default_client()._ended(self.id, timeout)["status"])
@@ -48,52 +67,64 @@ class TaskHandle(TaskReference, typing.Generic[R]):
 
         return str(default_client().task(self.id)["status"])
 
+    def progress(self) -> Progress | None:
+        """Returns None if the task is not running, or its attempt has not reported progress yet."""
+        from apus.client import default_client
+
+        return _progress_of(default_client().task(self.id))
+
+    async def aprogress(self) -> Progress | None:
+        from apus.async_client import AsyncClient
+        from apus.client import default_client
+
+        return _progress_of(await default_client(AsyncClient).task(self.id))
+
     def cancel(self) -> None:
-        """Has it end without a result. If it runs it is told to stop."""
+        """Cancels the task. If it is running, its worker is told to stop it."""
         from apus.client import default_client
 
         default_client().cancel(self.id)
 
 
 class Task(typing.Generic[P, C, S, R]):
-    """A function that runs tasks. What is here besides `__call__` is also on the function itself, which its decorator returns."""
+    """A task function. The decorator returns the original function, with these methods added as attributes."""
 
     def __init__(self, definition: Definition, options: dict[str, typing.Any]) -> None:
         self.definition = definition
         self.options = options
 
-    def __call__(self, *arguments: P.args, **named: P.kwargs) -> C:
-        """Calls the function, here and now."""
-        return typing.cast(C, self.definition.function(*arguments, **named))
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> C:
+        """Calls the function directly, in this process."""
+        return typing.cast(C, self.definition.function(*args, **kwargs))
 
-    def call(self, *arguments: S.args, **named: S.kwargs) -> Call[R]:
-        """A call for `submit_many`. Raises `TypeError` if an argument is not as its annotation says."""
-        return self.definition.call(self.options, arguments, named)
+    def call(self, *args: S.args, **kwargs: S.kwargs) -> Call[R]:
+        """Builds a call for `submit_many` or a workflow. Raises `TypeError` if an argument does not match its annotation."""
+        return self.definition.call(self.options, args, kwargs)
 
-    def submit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
-        """Has a worker call the function. Returns once the task is safe."""
+    def submit(self, *args: S.args, **kwargs: S.kwargs) -> TaskHandle[R]:
+        """Submits a call for a worker to run. Returns once the cluster has stored the task."""
         from apus.client import default_client
 
-        return typing.cast("TaskHandle[R]", default_client().submit_call(self.call(*arguments, **named)))
+        return typing.cast("TaskHandle[R]", default_client().submit_call(self.call(*args, **kwargs)))
 
-    async def asubmit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
+    async def asubmit(self, *args: S.args, **kwargs: S.kwargs) -> TaskHandle[R]:
         from apus.async_client import AsyncClient
         from apus.client import default_client
 
-        return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*arguments, **named)))
+        return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*args, **kwargs)))
 
-    def submit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
-        """Has a worker call the function if the cursor's transaction commits. See `Client.submit_in`."""
-        return str(insert_task(cursor, self.call(*arguments, **named).body))
+    def submit_in(self, cursor: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
+        """Submits a call only if the cursor's transaction commits. See `Client.submit_in`."""
+        return str(insert_task(cursor, self.call(*args, **kwargs).body))
 
-    async def asubmit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
-        return str(await insert_task_async(cursor, self.call(*arguments, **named).body))
+    async def asubmit_in(self, cursor: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
+        return str(await insert_task_async(cursor, self.call(*args, **kwargs).body))
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, C, S, R]:
-        """The same function, whose submissions say this, too."""
+        """Returns a copy whose submissions also have these options."""
         added = check_option_names(dict(options), Options.__annotations__, f"{self.definition.name}.with_options")
         return Task(self.definition, self.options | added)
 
     def handle(self, id: str) -> TaskHandle[R]:
-        """A task that was submitted before, perhaps by another process."""
+        """Returns the handle of a task that was submitted earlier, possibly by another process."""
         return TaskHandle(id, self.definition)
