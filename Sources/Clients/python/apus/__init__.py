@@ -51,6 +51,7 @@ from apus.steps import asleep as asleep
 from apus.steps import astep as astep
 from apus.steps import sleep as sleep
 from apus.steps import step as step
+from apus.tasks import Progress as Progress
 from apus.tasks import Task, TaskHandle
 from apus.version import __version__ as __version__
 from apus.worker.threaded import Worker, work
