@@ -12,61 +12,63 @@ import weakref
 
 
 class ProcessLocal:
-    """What belongs to one process: connections, threads, locks. A copy that a fork has made begins anew."""
+    """A base class for objects with state that a forked child must not share, such as connections, threads and locks."""
 
     def __init__(self) -> None:
         self._reset()
-        fork_guard.owned.add(self)
+        fork_guard.instances.add(self)
 
     def _reset(self) -> None:
-        """Makes all that no other process may have, at the beginning and in each child."""
+        """Creates the per-process state. Called on construction, and again in each forked child."""
         raise NotImplementedError
 
 
 class ForkGuard:
-    """Closes in a child what its parent has open. Otherwise both would read the same answers, and a node would take a worker for
-    alive whose children are."""
+    """Closes the parent's connections in a forked child.
+
+    Otherwise both processes would read the same responses, and a node would consider a dead worker alive while its children live.
+    """
 
     def __init__(self) -> None:
-        self.process = os.getpid()
-        self.owned: weakref.WeakSet[ProcessLocal] = weakref.WeakSet()
+        self.pid = os.getpid()
+        self.instances: weakref.WeakSet[ProcessLocal] = weakref.WeakSet()
         self.sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-        #: Held while a socket is made, so that a fork finds each of them here.
+        #: Held while a socket is created and registered, so that a fork cannot miss it.
         self.lock = threading.RLock()
         self.mask: collections.abc.Iterable[int] = ()
         if hasattr(os, "register_at_fork"):
-            os.register_at_fork(before=self.prepare, after_in_parent=self.resume, after_in_child=self.begin_child)
+            os.register_at_fork(before=self._before_fork, after_in_parent=self._after_fork_in_parent, after_in_child=self._after_fork_in_child)
 
-    def prepare(self) -> None:
+    def _before_fork(self) -> None:
         self.lock.acquire()
-        # What ends a child at once, as `terminate()` does, has to wait until the child has no handlers of a worker any more.
+        # A signal sent right after the fork, as by `terminate()`, must wait until the child has removed the worker's signal handlers.
         self.mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
 
-    def resume(self) -> None:
+    def _after_fork_in_parent(self) -> None:
         mask = self.mask
         self.lock.release()
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-    def begin_child(self) -> None:
+    def _after_fork_in_child(self) -> None:
         try:
             self.check()
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, self.mask)
 
     def check(self) -> None:
-        """To be called before anything open is used: Python does not hear of each fork, as of those by C libraries."""
-        if self.process == os.getpid():
+        """Call this before using per-process state: Python's fork hooks do not run when a C library forks."""
+        if self.pid == os.getpid():
             return
-        self.process = os.getpid()
+        self.pid = os.getpid()
         self.lock = threading.RLock()
-        for opened in list(self.sockets):
-            # Unlike `close` it does not wait for those who read; and the connection itself goes on in the parent.
-            descriptor = opened.detach()
+        for sock in list(self.sockets):
+            # Unlike `close`, `detach` does not wait for readers. The connection stays open in the parent.
+            descriptor = sock.detach()
             if descriptor >= 0:
                 os.close(descriptor)
         self.sockets = weakref.WeakSet()
-        for owned in list(self.owned):
-            owned._reset()
+        for instance in list(self.instances):
+            instance._reset()
 
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
