@@ -217,8 +217,8 @@ def test_the_wait_for_a_workflow_that_may_pause_goes_by_the_clock(cluster, monke
     """A node may answer before the wait is over, as it does when it is stopped."""
     order = apus.Workflow(on_task_failure="pause")
     order.approval("boss")
-    handle, task = order.submit(), apus.Client.task
-    monkeypatch.setattr(apus.Client, "task", lambda client, id, wait: task(client, id))
+    handle, poll = order.submit(), apus.operations.Operations._poll
+    monkeypatch.setattr(apus.operations.Operations, "_poll", lambda client, id, wait, deadline: poll(client, id, 0, deadline))
     began = time.monotonic()
     with pytest.raises(TimeoutError, match="still running after 0.7 s"):
         handle.wait(0.7)

@@ -120,9 +120,9 @@ class Step(Placeholder, typing.Generic[R]):
         return dataclasses.replace(call, payload=call.payload | {RESULTS_MEMBER: sources}, promised={})
 
 
-def _copy_lists(promised: dict[str, typing.Any]) -> dict[str, typing.Any]:
+def _copy_lists(arguments: dict[str, typing.Any]) -> dict[str, typing.Any]:
     """Copies the lists of steps, because the caller may append to them later."""
-    return {name: value if isinstance(value, Placeholder) else list(value) for name, value in promised.items()}
+    return {name: value if isinstance(value, Placeholder) else list(value) for name, value in arguments.items()}
 
 
 class Workflow:
@@ -263,7 +263,7 @@ class Workflow:
         """The workflow as the payload of a task of type `apus.workflow`, for a schedule or a subscription."""
         first, *rest = self._requests()
         if rest:
-            raise ValueError(f"a workflow that is the payload of a task must fit one request: {_MAX_STEPS} steps")
+            raise ValueError(f"a workflow that is the payload of a task must fit in one request: at most {_MAX_STEPS} steps")
         return first
 
     def _requests(self) -> list[JSON]:
@@ -292,7 +292,7 @@ class Workflow:
         """Checks limits that a node would enforce only at a later part, after the first steps have run."""
         ungrouped = sizes.pop(None, 0)
         if ungrouped + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
-            raise ValueError(f"{ungrouped} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such")
+            raise ValueError(f"{ungrouped} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such steps")
         if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
             raise ValueError(f"a workflow may have {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, this one has {sizes.total()} in {len(sizes)}")
         if name := next((name for name, members in self._awaited_groups.items() if len(members) != sizes[name]), None):

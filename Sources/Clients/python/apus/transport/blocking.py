@@ -27,6 +27,7 @@ from apus.transport.pool import ConnectionPool
 from apus.transport.timeouts import AttemptDeadline
 
 _SOCKET_BYTES = 1 << 16
+_TIMEOUT_TOLERANCE_SECONDS = 0.005
 
 
 def _resolve(address: Address, timeout: float) -> list[typing.Any]:
@@ -128,7 +129,9 @@ class Connection:
         sent = 0
         while True:
             try:
-                sock.settimeout(deadline.remaining())
+                # Changing the timeout is a system call, and consecutive requests usually need the same one.
+                if abs((seconds := deadline.remaining()) - (sock.gettimeout() or 0)) > _TIMEOUT_TOLERANCE_SECONDS:
+                    sock.settimeout(seconds)
                 if sent < len(request):
                     sent += (count := sock.send(request[sent:sent + _SOCKET_BYTES]))
                     deadline.extend(count)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import collections
 import collections.abc
-import inspect
 import json
 import math
 import os
 import random
 import re
 import time
+import types
 import typing
 
 from apus.aliases import A, Async
@@ -173,7 +173,7 @@ def backoff_delays(deadline: float) -> collections.abc.Iterator[float]:
 
 async def resolved(value: typing.Any) -> typing.Any:
     """Awaits the result of an async transport, and passes that of a blocking transport through."""
-    return await value if inspect.iscoroutine(value) else value
+    return await value if isinstance(value, types.CoroutineType) else value
 
 
 def run_blocking(coroutine: Async[A]) -> A:

@@ -38,11 +38,12 @@ class ConnectionPool(typing.Generic[_Pooled]):
         self.idle: collections.deque[_Pooled] = collections.deque()
 
     def take(self, address: Address) -> _Pooled | None:
-        with contextlib.suppress(IndexError):
+        try:
             while not self._is_usable(connection := self.idle.pop(), address):
                 connection.close()
-            return connection
-        return None
+        except IndexError:
+            return None
+        return connection
 
     def release(self, connection: _Pooled, current: Address) -> None:
         """Keeps the connection if it is usable, and closes surplus, dead and expired connections, and those to other nodes."""
