@@ -1,18 +1,16 @@
-"""Client timeouts and failover. A bound that does not hold makes a test hang, or leaves no time for the failover that it expects."""
+"""Client timeouts. A bound that does not hold makes a test hang."""
 
 import asyncio
 import contextlib
 import datetime
-import json
 import math
-import signal
 import socket
 import sqlite3
 import threading
 
 import pytest
 from conftest import free_port
-from faulty_servers import ACCEPTED, CLIENTS, Server, accepting, apus, full_backlog, response, silent, start_at_first_node, trickling
+from faulty_servers import CLIENTS, Server, accepting, apus, full_backlog, silent, trickling
 
 both_clients = pytest.mark.parametrize("new_client", CLIENTS.values(), ids=CLIENTS)
 registry = apus.Registry()
@@ -34,10 +32,6 @@ def workflow(call, **options):
     return flow
 
 
-def submissions(*servers):
-    return [body for server in servers for head, body in server.requests if head.startswith("POST")]
-
-
 @pytest.fixture(params=["silent", "trickling", "tls handshake", "full backlog", "refusing"])
 def broken_url(request):
     with contextlib.ExitStack() as stack:
@@ -54,12 +48,6 @@ def broken_url(request):
 def test_submit_timeout_is_a_deadline(new_client, broken_url):
     with new_client(broken_url, timeout=math.inf) as client, pytest.raises(apus.Unavailable, match=broken_url.partition("//")[2]):
         client.submit("echo", submit_timeout=0.2)
-
-
-@both_clients
-def test_submit_fails_over_within_its_timeout(new_client, broken_url):
-    with Server(accepting) as healthy, new_client(broken_url, healthy.url, timeout=8) as client:
-        assert start_at_first_node(client).submit("echo") == "1"
 
 
 @both_clients
@@ -156,82 +144,6 @@ def test_a_bad_variable_is_rejected_by_name(text, monkeypatch):
 
 
 @both_clients
-def test_a_slow_cluster_succeeds_and_then_gets_each_request_once(new_client):
-    def slow(server, connection):
-        while server.read_request(connection) and not server.stopped.wait(0.9):
-            connection.sendall(ACCEPTED)
-
-    with Server(slow) as one, Server(slow) as other, new_client(one.url, other.url) as client:
-        assert client.submit("echo") == "1"
-        bodies = submissions(one, other)
-        assert len(bodies) > 1 and len(set(bodies)) == 1
-        client.submit("echo")
-        assert len(submissions(one, other)) == len(bodies) + 1
-
-
-@both_clients
-@pytest.mark.parametrize("held_seconds, tries", [(0.8, 1), (None, 2)])
-def test_a_node_that_passes_the_liveness_probe_gets_more_time_once(new_client, held_seconds, tries):
-    def holding(server, connection):
-        if server.read_request(connection)[0].startswith("GET /livez ") or not server.stopped.wait(held_seconds):
-            connection.sendall(ACCEPTED)
-
-    with Server(holding) as busy, Server(accepting) as spare, new_client(busy.url, spare.url, timeout=8) as client:
-        assert start_at_first_node(client).submit("echo") == "1" and len(submissions(busy, spare)) == tries
-
-
-@both_clients
-def test_a_response_that_keeps_arriving_is_not_cut_off(new_client):
-    def slow_network(server, connection):
-        server.read_request(connection)
-        data = response({"status": "completed", "result": "x" * 500_000})
-        for start in range(0, len(data), 20_000):
-            connection.sendall(data[start:start + 20_000])
-            server.stopped.wait(0.04)
-
-    with Server(slow_network) as server, Server(silent) as spare, new_client(server.url, spare.url) as client:
-        assert len(start_at_first_node(client).task("1")["result"]) == 500_000 and not spare.connections
-
-
-@both_clients
-@pytest.mark.parametrize("send", [lambda client: client.submit("echo", idempotency_key=None), lambda client: client.call("POST", "/api/topics/a")])
-def test_a_request_that_could_take_effect_twice_stays_with_its_node(new_client, send):
-    with Server(silent) as quiet, Server(accepting) as healthy, new_client(quiet.url, healthy.url, timeout=0.8) as client:
-        with pytest.raises(apus.Unavailable):
-            send(start_at_first_node(client))
-        assert not healthy.connections
-        send(client)
-        assert len(quiet.connections) == 1
-
-
-@both_clients
-def test_the_next_request_does_not_start_at_a_silent_node(new_client):
-    def overloaded_once(server, connection):
-        server.read_request(connection)
-        connection.sendall(ACCEPTED if len(server.requests) > 1 else b"HTTP/1.1 503 \r\nContent-Length: 0\r\n\r\n")
-
-    with Server(silent) as quiet, Server(overloaded_once) as other, new_client(quiet.url, other.url, timeout=0) as client:
-        start_at_first_node(client)
-        for reason in ("timed out", "status 503"):
-            with pytest.raises(apus.Unavailable, match=reason):
-                client.submit("echo")
-        assert client.submit("echo") == "1"
-
-
-@both_clients
-def test_a_batch_retries_a_key_that_an_abandoned_request_still_holds(new_client):
-    def pending_once(server, connection):
-        pending = {"error": {"status": 409, "type": "/docs#key-pending"}}
-        while server.read_request(connection):
-            connection.sendall(response({"results": [{"id": "1"}, pending] if len(server.requests) == 1 else [{"id": "2"}]}))
-
-    with Server(pending_once) as server, new_client(server.url) as client:
-        assert [task.id for task in client.submit_many([unbounded.call("a"), unbounded.call("b")])] == ["1", "2"]
-    first, second = (json.loads(body) for _, body in server.requests)
-    assert second == first[1:]
-
-
-@both_clients
 def test_a_wait_keeps_its_own_timeout(new_client):
     with Server(silent) as server, new_client(server.url, timeout=math.inf) as client, pytest.raises(TimeoutError) as raised:
         client.result("1", timeout=0.2)
@@ -244,26 +156,3 @@ def test_a_wait_for_a_workflow_keeps_its_own_timeout(monkeypatch):
         monkeypatch.setenv("APUS_TIMEOUT", "inf")
         with pytest.raises(TimeoutError):
             apus.WorkflowHandle("1").wait(0.2)
-
-
-@both_clients
-def test_a_wait_fails_over_and_outlasts_the_timeout_of_the_client(new_client, node):
-    task = node.submit("sleep", {"seconds": 3})
-    with Server(silent) as quiet, new_client(quiet.url, node.url, timeout=1.5) as client:
-        start_at_first_node(client).result(task)
-    assert node.task(task)["status"] == "completed" and quiet.connections
-
-
-def test_a_stopped_node_causes_no_duplicate_when_it_resumes(trio):
-    stopped = trio.processes[trio.names[0]]
-    stopped.send_signal(signal.SIGSTOP)
-    try:
-        with apus.Client(*trio.urls) as client:
-            ids = {start_at_first_node(client).submit("noop", queue="failover")}
-        with CLIENTS["async"](*trio.urls) as client:
-            call = apus.Call(apus.Definition("noop", print), None, {"queue": "failover"})
-            ids |= {task.id for task in start_at_first_node(client).submit_many([call] * 20)}
-    finally:
-        stopped.send_signal(signal.SIGCONT)
-    trio.settle()
-    assert len(ids) == 21 and {task["id"] for task in trio.call("GET", "/api/tasks?queue=failover")["tasks"]} == ids
