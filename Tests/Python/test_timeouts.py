@@ -131,7 +131,9 @@ def test_a_bad_timeout_is_rejected_by_name(value, monkeypatch):
     ):
         with pytest.raises((TypeError, ValueError), match="submit_timeout must be"):
             use()
-    if value != 0:
+    if value in (0, -1, datetime.timedelta(seconds=-1)):
+        assert apus.Client("127.0.0.1:1", timeout=value).timeout == 0
+    else:
         with pytest.raises((TypeError, ValueError), match="^timeout must be"):
             apus.AsyncClient(timeout=value)
 

@@ -26,7 +26,7 @@ SECOND_TIER_PYTHON = {
     "test_outbox", "test_backup", "test_causes", "test_large_workflows", "test_packages", "test_past", "test_progress", "test_seeing", "test_tls",
     "test_operations", "test_combinations", "test_outbox_drivers", "test_relay_database", "test_examples", "test_flask", "test_django_app",
     "test_django_backend", "test_django_connections", "test_django_example", "test_django_test_cases", "test_declare_checks", "test_steps_crashes",
-    "test_testing_django", "test_gevent",
+    "test_testing_django", "test_gevent", "test_failover",
 }
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
@@ -34,10 +34,11 @@ PYTHON_VERSIONS = ("3.10", "3.15")
 PORTABLE_PYTHON = (
     "worker_matrix", "isolation", "logging", "released", "async", "hooks", "forks", "failures", "causes", "interrupting", "typed", "typed_calls",
     "codec", "testing", "waiting_both", "round_trip", "task_definitions", "version_skew", "steps", "testing_async", "django_backend",
+    "timeouts", "connections",
 )
 PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Suites and files that assert how long something takes.
-TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk"}
+TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk", "test_failover"}
 #: `apus up --ports auto` takes the first free ports, which may belong to a killed node of another test.
 AUTO_PORTS = {
     "CommandLineVerbs", "ReadmeCommands", "DocumentedCommands", "ClusterKeys", "test_backup", "test_seeing", "test_up_without_redis",

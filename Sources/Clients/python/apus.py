@@ -43,6 +43,7 @@ import functools
 import hashlib
 import importlib
 import inspect
+import ipaddress
 import json
 import logging
 import math
@@ -231,61 +232,63 @@ class RenamedFailure(Failure):
 # apus/forks.py
 
 class ProcessLocal:
-    """What belongs to one process: connections, threads, locks. A copy that a fork has made begins anew."""
+    """A base class for objects with state that a forked child must not share, such as connections, threads and locks."""
 
     def __init__(self) -> None:
         self._reset()
-        fork_guard.owned.add(self)
+        fork_guard.instances.add(self)
 
     def _reset(self) -> None:
-        """Makes all that no other process may have, at the beginning and in each child."""
+        """Creates the per-process state. Called on construction, and again in each forked child."""
         raise NotImplementedError
 
 
 class ForkGuard:
-    """Closes in a child what its parent has open. Otherwise both would read the same answers, and a node would take a worker for
-    alive whose children are."""
+    """Closes the parent's connections in a forked child.
+
+    Otherwise both processes would read the same responses, and a node would consider a dead worker alive while its children live.
+    """
 
     def __init__(self) -> None:
-        self.process = os.getpid()
-        self.owned: weakref.WeakSet[ProcessLocal] = weakref.WeakSet()
+        self.pid = os.getpid()
+        self.instances: weakref.WeakSet[ProcessLocal] = weakref.WeakSet()
         self.sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-        #: Held while a socket is made, so that a fork finds each of them here.
+        #: Held while a socket is created and registered, so that a fork cannot miss it.
         self.lock = threading.RLock()
         self.mask: collections.abc.Iterable[int] = ()
         if hasattr(os, "register_at_fork"):
-            os.register_at_fork(before=self.prepare, after_in_parent=self.resume, after_in_child=self.begin_child)
+            os.register_at_fork(before=self._before_fork, after_in_parent=self._after_fork_in_parent, after_in_child=self._after_fork_in_child)
 
-    def prepare(self) -> None:
+    def _before_fork(self) -> None:
         self.lock.acquire()
-        # What ends a child at once, as `terminate()` does, has to wait until the child has no handlers of a worker any more.
+        # A signal sent right after the fork, as by `terminate()`, must wait until the child has removed the worker's signal handlers.
         self.mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
 
-    def resume(self) -> None:
+    def _after_fork_in_parent(self) -> None:
         mask = self.mask
         self.lock.release()
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-    def begin_child(self) -> None:
+    def _after_fork_in_child(self) -> None:
         try:
             self.check()
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, self.mask)
 
     def check(self) -> None:
-        """To be called before anything open is used: Python does not hear of each fork, as of those by C libraries."""
-        if self.process == os.getpid():
+        """Call this before using per-process state: Python's fork hooks do not run when a C library forks."""
+        if self.pid == os.getpid():
             return
-        self.process = os.getpid()
+        self.pid = os.getpid()
         self.lock = threading.RLock()
-        for opened in list(self.sockets):
-            # Unlike `close` it does not wait for those who read; and the connection itself goes on in the parent.
-            descriptor = opened.detach()
+        for sock in list(self.sockets):
+            # Unlike `close`, `detach` does not wait for readers. The connection stays open in the parent.
+            descriptor = sock.detach()
             if descriptor >= 0:
                 os.close(descriptor)
         self.sockets = weakref.WeakSet()
-        for owned in list(self.owned):
-            owned._reset()
+        for instance in list(self.instances):
+            instance._reset()
 
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -797,7 +800,7 @@ class Serializer:
     #: The type's name in error messages.
     name: str
     #: The kinds of JSON value that can stand for the type: values of `JSON_KINDS`.
-    forms: frozenset[str]
+    json_kinds: frozenset[str]
     accepts: collections.abc.Callable[[typing.Any], bool] = lambda _: True
     write: Converter = _identity
     read: Converter = _identity
@@ -818,11 +821,11 @@ class Serializer:
         return self.read(data, path)
 
     def can_load(self, data: typing.Any) -> bool:
-        return JSON_KINDS.get(type(data)) in self.forms
+        return JSON_KINDS.get(type(data)) in self.json_kinds
 
     def is_ambiguous_with(self, other: Serializer) -> bool:
         """Whether the same JSON can stand for different values of the two types."""
-        if self.is_verbatim and other.is_verbatim or not self.forms & other.forms:
+        if self.is_verbatim and other.is_verbatim or not self.json_kinds & other.json_kinds:
             return False
         return self.field_names is None or other.field_names is None or self.field_names == other.field_names
 
@@ -880,7 +883,7 @@ _UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, i
 
 def _scalar(
     kind: type, encode: collections.abc.Callable[[typing.Any], typing.Any], decode: collections.abc.Callable[[typing.Any], typing.Any],
-    forms: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
+    json_kinds: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
 ) -> Serializer:
     """For a type that is sent as one string or number."""
     # A datetime is an instance of date, but would lose its time.
@@ -898,7 +901,7 @@ def _scalar(
     def write(value: typing.Any, path: str) -> typing.Any:
         return encode(value) if is_lossless and type(value) is exact_type else _verified(read, value, encode(value), path)
 
-    return Serializer(name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
+    return Serializer(name, frozenset(json_kinds), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
 
 
 def _format_datetime(value: datetime.datetime) -> str:
@@ -1059,8 +1062,8 @@ class SerializerFactory:
 
     def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
-        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.forms == {"string"}
-        if not has_string_keys and keys.forms & {"string", "array", "object"}:
+        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.json_kinds == {"string"}
+        if not has_string_keys and keys.json_kinds & {"string", "array", "object"}:
             raise TypeError(f"{path}: {keys.name} cannot be the key of a JSON object: use one scalar type, or a list of pairs")
 
         def write(value: typing.Any, path: str) -> dict[typing.Any, typing.Any]:
@@ -1132,7 +1135,7 @@ def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
         return _verified(read, value, data, path, is_result) if needs_round_trip or data is None and value is not None else data
 
     return (_ModelSerializer if has_model else Serializer)(
-        name, frozenset().union(*(member.forms for member in members)),
+        name, frozenset().union(*(member.json_kinds for member in members)),
         lambda value: any(member.accepts(value) for member in members), write, read)
 
 
@@ -1276,6 +1279,90 @@ class _Record:
         return value
 
 
+# apus/transport/timeouts.py
+
+DEFAULT_TIMEOUT_SECONDS = 30
+#: A slower transfer counts as stalled. Nodes require the same rate of their clients.
+_MIN_BYTES_PER_SECOND = 16 << 10
+_PROBE_SECONDS = 0.25
+
+
+def check_timeout(value: object, name: str, *, allow_zero: bool = False) -> float:
+    """Returns a number or a `timedelta` as seconds. `name` identifies the setting in the error."""
+    seconds = value.total_seconds() if isinstance(value, datetime.timedelta) else value
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise TypeError(f"{name} must be a number of seconds or a timedelta, such as 2.5, got {value!r:.80}")
+    if allow_zero and seconds <= 0:
+        # Callers pass the time left until their own deadline, which may have passed.
+        return 0
+    if not seconds > 0:
+        raise ValueError(f"{name} must be a positive number of seconds, such as 2.5, got {value!r:.80}")
+    return seconds
+
+
+def shortest_submit_timeout(*timeouts: Duration | None) -> float | None:
+    """In seconds, or None if all of them are None."""
+    return min((check_timeout(timeout, "submit_timeout") for timeout in timeouts if timeout is not None), default=None)
+
+
+def default_timeout() -> float:
+    """The timeout of a client that was given none."""
+    text = os.environ.get("APUS_TIMEOUT", "").strip()
+    try:
+        return check_timeout(float(text), "APUS_TIMEOUT") if text else DEFAULT_TIMEOUT_SECONDS
+    except ValueError:
+        raise ValueError(f"APUS_TIMEOUT must be a positive number of seconds, such as 2.5, got {text!r:.80}") from None
+
+
+class AttemptTimeout(float):
+    """A timeout in seconds, with the rules for extending it. A plain float has these defaults."""
+
+    #: The total time, including all extensions.
+    limit = math.inf
+    #: Granted once, if the node passes a liveness probe when the timeout expires. 0 means no probe.
+    extension = 0.0
+
+
+class AttemptDeadline:
+    """When to give up on a node.
+
+    The node may be silent for `timeout` seconds. Transferred bytes extend the deadline at the minimum rate, so a large body gets
+    through a slow network, while a node that trickles bytes still times out.
+
+    A healthy node also holds requests while the cluster detects the failure of another node. Failing over then could lead to the failed
+    node, so the transports first probe `/livez` on a second connection, and keep waiting if it responds.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        now = time.monotonic()
+        self.timeout = timeout
+        self.limit: float = now + getattr(timeout, "limit", math.inf)
+        self.extension: float = getattr(timeout, "extension", 0)
+        self.end = min(now + timeout, self.limit)
+
+    def extend(self, transferred_bytes: float) -> None:
+        self.end = max(self.end, min(self.end + transferred_bytes / _MIN_BYTES_PER_SECOND, time.monotonic() + self.timeout, self.limit))
+
+    def restart(self) -> None:
+        """Called once a connection is established, because handshakes with a distant node take several round trips."""
+        self.extend(math.inf)
+
+    def probe_deadline(self) -> AttemptDeadline | None:
+        """The deadline for a liveness probe, or None if no extension is left."""
+        timeout = AttemptTimeout(_PROBE_SECONDS)
+        timeout.limit = min(_PROBE_SECONDS, self.limit - time.monotonic())
+        return AttemptDeadline(timeout) if self.extension and timeout.limit > 0 else None
+
+    def grant_extension(self) -> None:
+        self.end, self.extension = min(time.monotonic() + self.extension, self.limit), 0
+
+    def remaining(self) -> float:
+        """Raises `TimeoutError` if no time remains."""
+        if (seconds := self.end - time.monotonic()) <= 0:
+            raise TimeoutError("timed out")
+        return seconds
+
+
 # apus/options.py
 
 TaskId: typing.TypeAlias = "str | TaskHandle[typing.Any]"
@@ -1328,6 +1415,8 @@ class Options(typing.TypedDict, total=False):
     depends_on: collections.abc.Sequence[TaskId | dict[str, str]]
     on_dependency_failure: str
     callback_url: str | Computed[str]
+    #: How long `submit` may take before it raises `Unavailable`. It is not sent to the node.
+    submit_timeout: Duration | None
 
 
 class Policy(Options, total=False):
@@ -1360,12 +1449,12 @@ def option_to_json(value: typing.Any) -> typing.Any:
     if isinstance(value, TaskReference):
         return value.id
     if isinstance(value, dict):
-        return options_to_json(value)
+        return {name: option_to_json(member) for name, member in value.items()}
     return [option_to_json(element) for element in value] if isinstance(value, (list, tuple)) else value
 
 
 def options_to_json(options: collections.abc.Mapping[str, typing.Any]) -> dict[str, typing.Any]:
-    return {name: option_to_json(value) for name, value in options.items()}
+    return {name: option_to_json(value) for name, value in options.items() if name != "submit_timeout"}
 
 
 def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], owner: str) -> dict[str, typing.Any]:
@@ -1373,6 +1462,8 @@ def check_option_names(options: dict[str, typing.Any], names: collections.abc.It
         if name not in names:
             similar = difflib.get_close_matches(name, names, 1)
             raise TypeError(f"{owner}: there is no option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
+    if options.get("submit_timeout") is not None:
+        check_timeout(options["submit_timeout"], f"{owner}: submit_timeout")
     return options
 
 
@@ -1383,30 +1474,32 @@ def as_list(value: typing.Any) -> list[typing.Any]:
 # apus/transport/http.py
 
 class Address(typing.NamedTuple):
-    """Of a node, or of a proxy before it."""
+    """The address of a node, or of a proxy."""
 
     host: str
     port: int
-    #: Below which the proxy has the node.
+    #: The path prefix under which a reverse proxy serves the node.
     path: str
     is_secure: bool
-    #: `Host`, and who asks: the login of a proxy, which then has to add a token itself, or else the token.
+    #: `Host` and `Authorization`. A login in the URL replaces the token, which the reverse proxy must then add.
     headers: dict[str, str]
+    #: The forward proxy through which the node is reached.
+    proxy: Address | None = None
 
     @classmethod
     def of(cls, url: str, token: str = "") -> Address:
         parts = urllib.parse.urlsplit(url if "//" in url else f"http://{url}")
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} is no address of a node: expected one such as http://127.0.0.1:8000")
+            raise ValueError(f"{url!r} is not a valid node address: expected a URL such as http://127.0.0.1:8000")
         is_secure = parts.scheme == "https"
         login = f"{urllib.parse.unquote(parts.username or '')}:{urllib.parse.unquote(parts.password or '')}"
         headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if parts.username else {}
         if token:
             headers.setdefault("Authorization", f"Bearer {token}")
         host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname.encode("idna").decode()
-        usual = 443 if is_secure else 80
-        headers["Host"] = host if parts.port in (None, usual) else f"{host}:{parts.port}"
-        return cls(parts.hostname, parts.port or usual, parts.path.rstrip("/"), is_secure, headers)
+        default_port = 443 if is_secure else 80
+        headers["Host"] = host if parts.port in (None, default_port) else f"{host}:{parts.port}"
+        return cls(parts.hostname, parts.port or default_port, parts.path.rstrip("/"), is_secure, headers)
 
     @property
     def name(self) -> str:
@@ -1415,7 +1508,7 @@ class Address(typing.NamedTuple):
 
 @functools.cache
 def tls_context() -> ssl.SSLContext:
-    """Believes whom the system does, or `SSL_CERT_FILE`."""
+    """Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`."""
     return ssl.create_default_context()
 
 
@@ -1423,97 +1516,117 @@ class Response(typing.NamedTuple):
     status: int
     retry_after: str | None
     body: bytes
-    #: Its connection takes no further request.
+    #: The connection cannot be reused.
     is_last: bool
 
 
 class ResponseParser:
-    """Reads one answer in HTTP/1.1 from what a connection brings, for threads and for event loops.
+    """Parses one HTTP/1.1 response incrementally, for both the blocking and the async transport.
 
-    With `http.client` a request takes twice the processor time, and leaves in two packets.
+    `http.client` needs twice the CPU time for a request, and sends it in two packets.
     """
 
     STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
-    #: Of a head, or of the line before a chunk.
+    #: The size limit of the response head, and of a chunk's size line.
     HEAD_BYTES = 1 << 16
+    #: The size limit of the body. A node buffers no more than this for all of its responses together.
+    BODY_BYTES = 256 << 20
 
     def __init__(self, method: str) -> None:
         self.method = method
-        self.received = bytearray()
-        self.has_ended = False
-        self.steps = self.answer()
+        self.buffer = bytearray()
+        self.has_data = False
+        self.is_eof = False
+        self.steps = self._response()
 
     def take(self, data: bytes) -> Response | None:
-        """No data: the connection has ended. None: there is more to come. Raises `ConnectionError` if there will be no answer."""
-        self.received += data
-        self.has_ended = not data
+        """Consumes received bytes, where empty `data` means EOF. Returns None until the response is complete.
+
+        Raises `ConnectionError` if the response is invalid or truncated.
+        """
+        self.buffer += data
+        self.has_data, self.is_eof = self.has_data or bool(data), not data
         try:
             next(self.steps)
-        except StopIteration as end:
-            return typing.cast(Response, end.value)
+        except StopIteration as stop:
+            return typing.cast(Response, stop.value)
         if not data:
-            raise ConnectionResetError("it has closed the connection")
+            raise ConnectionResetError("the server closed the connection")
         return None
 
-    def answer(self) -> collections.abc.Generator[None, None, Response]:
+    def _response(self) -> collections.abc.Generator[None, None, Response]:
         status = 100
         while status < 200:
-            first, *lines = (yield from self.until(b"\r\n\r\n")).split(b"\r\n")
-            if not (found := self.STATUS.match(first)):
-                raise ConnectionError(f"its answer is no HTTP: {first[:80]!r}")
-            status, is_old = int(found[2]), found[1] == b"0"
-        told = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
-        connection = told.get(b"connection", b"").lower()
-        is_last = b"close" in connection or is_old and b"keep-alive" not in connection
+            status_line, *lines = (yield from self._until(b"\r\n\r\n")).split(b"\r\n")
+            if not (match := self.STATUS.match(status_line)):
+                raise ConnectionError(f"the response is not HTTP: {status_line[:80]!r}")
+            status, is_http_1_0 = int(match[2]), match[1] == b"0"
+        if self.method == "CONNECT":
+            return Response(status, None, b"", status >= 300)
+        headers = {name.lower(): value.strip() for name, _, value in (line.partition(b":") for line in lines)}
+        connection = headers.get(b"connection", b"").lower()
+        is_last = b"close" in connection or is_http_1_0 and b"keep-alive" not in connection
         if self.method == "HEAD" or status in (204, 304):
             body = b""
-        elif b"chunked" in told.get(b"transfer-encoding", b"").lower():
-            body = yield from self.chunks()
-        elif b"content-length" in told:
-            body = yield from self.exactly(self.length(told[b"content-length"], 10))
+        elif b"chunked" in headers.get(b"transfer-encoding", b"").lower():
+            body = yield from self._chunks()
+        elif b"content-length" in headers:
+            self._check_size(size := self._length(headers[b"content-length"], 10))
+            body = yield from self._exactly(size)
         else:
-            while not self.has_ended:
+            while not self.is_eof:
+                self._check_size(len(self.buffer))
                 yield
-            body, is_last = bytes(self.received), True
-        return Response(status, told.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.received))
+            body, is_last = bytes(self.buffer), True
+        return Response(status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer))
 
-    def chunks(self) -> collections.abc.Generator[None, None, bytes]:
-        chunks = []
-        while size := self.length((yield from self.until(b"\r\n")).partition(b";")[0].strip(), 16):
-            chunks.append((yield from self.exactly(size + 2))[:-2])
-        while (yield from self.until(b"\r\n")):
+    def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
+        body = bytearray()
+        while size := self._length((yield from self._until(b"\r\n")).partition(b";")[0].strip(), 16):
+            self._check_size(len(body) + size)
+            body += (yield from self._exactly(size + 2))[:-2]
+        while (yield from self._until(b"\r\n")):
             pass
-        return b"".join(chunks)
+        return bytes(body)
 
-    def until(self, end: bytes) -> collections.abc.Generator[None, None, bytes]:
-        while (place := self.received.find(end, 0, self.HEAD_BYTES)) < 0:
-            if len(self.received) >= self.HEAD_BYTES:
-                raise ConnectionError(f"its answer is no HTTP: {bytes(self.received[:80])!r}")
+    def _until(self, delimiter: bytes) -> collections.abc.Generator[None, None, bytes]:
+        while (position := self.buffer.find(delimiter, 0, self.HEAD_BYTES)) < 0:
+            if len(self.buffer) >= self.HEAD_BYTES:
+                raise ConnectionError(f"the response is not HTTP: {bytes(self.buffer[:80])!r}")
             yield
-        text = bytes(self.received[:place])
-        del self.received[:place + len(end)]
+        text = bytes(self.buffer[:position])
+        del self.buffer[:position + len(delimiter)]
         return text
 
-    def exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
-        while len(self.received) < count:
+    def _exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
+        while len(self.buffer) < count:
             yield
-        text = bytes(memoryview(self.received)[:count])
-        del self.received[:count]
+        text = bytes(memoryview(self.buffer)[:count])
+        del self.buffer[:count]
         return text
+
+    def _check_size(self, size: int) -> None:
+        if size > self.BODY_BYTES:
+            raise ConnectionError(f"the response body exceeds {self.BODY_BYTES} bytes: check that this address is an Apus node")
 
     @staticmethod
-    def length(text: bytes, base: int) -> int:
+    def _length(text: bytes, base: int) -> int:
         with contextlib.suppress(ValueError):
             if text.isalnum():
                 return int(text, base)
-        raise ConnectionError(f"its answer has no length: {text[:80]!r}")
+        raise ConnectionError(f"the response has an invalid length: {text[:80]!r}")
+
+
+def is_stale(error: OSError, parser: ResponseParser) -> bool:
+    """Whether an error on a reused connection suggests that the server closed it while it was idle. So does status 408."""
+    return not parser.has_data and not isinstance(error, TimeoutError)
 
 
 class RawBody(bytes):
-    """A body that is sent as it is."""
+    """A request body that is sent without JSON encoding."""
 
 
-#: What a request wants whose answer is no JSON.
+#: Pass this as `required` to get the response body as bytes.
 RAW_RESPONSE: dict[str, type] = {}
 
 
@@ -1522,28 +1635,30 @@ def encode_body(body: typing.Any) -> bytes | None:
 
 
 def quote_header(text: str) -> str:
-    """A text in a header, by RFC 9651."""
+    """Encodes a string for a structured header field (RFC 9651)."""
     if text.isascii() and text.isprintable():
         return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
     return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in safe_text(text).encode()) + '"'
 
 
 def path_segment(name: typing.Any) -> str:
-    """An id or a name as one part of a path. It may come from a stranger, as from the URL of a page."""
+    """Escapes an id or a name, which may be untrusted input, as one path segment."""
     text = f"{option_to_json(name)}"
-    # A proxy may undo the escapes, and then follows the dots to another route.
+    # A proxy may decode the escapes and then resolve the dots to another route.
     if not text or {".", ".."} & set(text.split("/")):
-        raise Refused(404, {"status": 404, "detail": f"{text!r} can be no name and no id"})
+        raise Refused(404, {"status": 404, "detail": f"{text!r} is not a valid name or id"})
     return urllib.parse.quote(text, safe="")
 
 
 def request_head(address: Address, method: str, path: str, headers: dict[str, str]) -> bytes:
-    """A request up to the length of its body."""
+    """The request line and the headers, without `Content-Length` and the final line breaks."""
     target = urllib.parse.quote(address.path + path, safe=string.punctuation)
+    if address.proxy and not address.is_secure:
+        target, headers = f"http://{address.headers['Host']}{target}", headers | _proxy_headers(address)
     lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
     for line in lines:
         if "\r" in line or "\n" in line:
-            raise ValueError(f"a line of a request must not have a line break: {line!r}")
+            raise ValueError(f"a request header must not contain a line break: {line!r}")
     return "\r\n".join(lines).encode()
 
 
@@ -1552,201 +1667,477 @@ def build_request(address: Address, method: str, path: str, body: bytes | None, 
     return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body or b""), body or b"")
 
 
+def liveness_request(address: Address) -> bytes:
+    return build_request(address, "GET", "/livez", None, None)
+
+
+def _proxy_headers(address: Address) -> dict[str, str]:
+    login = address.proxy.headers.get("Authorization") if address.proxy else None
+    return {"Proxy-Authorization": login} if login else {}
+
+
+def tunnel_request(address: Address) -> bytes:
+    """The CONNECT request for a node behind a forward proxy. It has no token, because it is sent in clear text."""
+    authority = address.name.encode("idna").decode()
+    headers = "".join(f"{name}: {value}\r\n" for name, value in ({"Host": authority} | _proxy_headers(address)).items())
+    return f"CONNECT {authority} HTTP/1.1\r\n{headers}\r\n".encode()
+
+
+def check_tunnel(response: Response) -> None:
+    if response.status >= 300:
+        raise ConnectionError(f"the proxy rejected CONNECT with status {response.status}")
+
+
+# apus/transport/proxies.py
+
+def with_proxy(node: Address) -> Address:
+    """Applies `APUS_PROXY`, which is the URL of a proxy, or "environment" for HTTP_PROXY, HTTPS_PROXY and NO_PROXY."""
+    variable = "APUS_PROXY"
+    if os.environ.get(variable, "").strip() == "environment":
+        variable = _standard_proxy_variable(node)
+    if not (url := os.environ.get(variable, "").strip()):
+        return node
+    with contextlib.suppress(ValueError):
+        # A bare word such as "true" is more likely a mistake than a host name.
+        if ":" in url and not (proxy := Address.of(url)).is_secure and not proxy.path:
+            return node._replace(proxy=proxy)
+    # The value is not shown, because it may contain a password.
+    raise ValueError(f"{variable} must be the http:// URL of a proxy, such as http://proxy:3128" + ', or "environment"' * (variable == "APUS_PROXY"))
+
+
+def proxy_hint(node: Address) -> str:
+    """A suffix for the message of a connection error."""
+    if node.proxy:
+        return f" (through the proxy {node.proxy.name})"
+    variable = _standard_proxy_variable(node)
+    return f" ({variable} is ignored unless APUS_PROXY=environment is set)" if variable else ""
+
+
+def _standard_proxy_variable(node: Address) -> str:
+    """The name of the environment variable that has a proxy for the node, or an empty string."""
+    exceptions = os.environ.get("no_proxy") or os.environ.get("NO_PROXY", "")
+    if any(_matches_no_proxy(node, entry) for entry in exceptions.lower().replace(",", " ").split()):
+        return ""
+    name = "https_proxy" if node.is_secure else "http_proxy"
+    return next((variable for variable in (name, name.upper()) if os.environ.get(variable)), "")
+
+
+def _matches_no_proxy(node: Address, entry: str) -> bool:
+    with contextlib.suppress(ValueError):
+        return ipaddress.ip_address(node.host) in ipaddress.ip_network(entry.strip("[]"), strict=False)
+    return entry == "*" or any(f".{name}".endswith(f".{entry.lstrip('*.')}") for name in (node.host, node.name))
+
+
 # apus/transport/nodes.py
 
+#: How long the first node may be silent before an idempotent request moves on. The timeout doubles each time that it expires.
+FAILOVER_SECONDS = 0.4
+#: The same for other requests, which could take effect twice, and for a client that has only one node.
+_SLOW_FAILOVER_SECONDS = 10
+_MAX_FAILOVER_SECONDS = 60
+#: A node that passes a liveness probe gets this multiple of the timeout in addition.
+_LIVE_NODE_FACTOR = 5
+#: A node gets an extra second to receive and store this much of a request body.
+_BODY_BYTES_PER_SECOND = 1 << 20
+#: A timeout of 0 means a single attempt of this length.
+_SINGLE_ATTEMPT_SECONDS = 1
+
+
 class NodeList(ProcessLocal):
-    """Of nodes, of which one is asked at a time: the next one when it fails."""
+    """The nodes of a cluster. All requests go to the current node until it fails."""
 
     def __init__(self, urls: collections.abc.Sequence[str], token: str | None = None) -> None:
         urls = urls or [url for url in re.split(r"[,\s]+", os.environ.get("APUS_URL", "")) if url]
         if not urls:
             raise ValueError("name at least one node, such as http://127.0.0.1:8000, here or in the environment variable APUS_URL")
-        # Files of secrets mostly end with a line end.
+        # A token that was read from a file usually ends with a newline.
         token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
         if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
-            raise ValueError("the token (APUS_TOKEN) is none: expected one word that begins with apus_, as `apus token add` prints it")
-        self.addresses = [Address.of(url, token) for url in urls]
-        #: Whether the log has said that none answers. Several desks may ask them.
-        self.are_missed = False
+            raise ValueError("the token (APUS_TOKEN) is invalid: expected one word that begins with apus_, as `apus token add` prints it")
+        self.addresses = [with_proxy(Address.of(url, token)) for url in urls]
+        #: Whether an outage has been logged, so that the pollers that share this list log it only once.
+        self.is_outage_logged = False
         super().__init__()
 
     def _reset(self) -> None:
         self.current = random.randrange(len(self.addresses))
+        #: Nodes that timed out and have not responded since.
+        self.silent: set[int] = set()
 
     def fail(self, failed: int) -> None:
-        """The node did not answer: the next one is asked, by everybody."""
+        """Moves on to the next node, unless a concurrent request has already done so."""
         if self.current == failed:
             self.current = (failed + 1) % len(self.addresses)
 
-    def read(self, node: int, status: int, retry_after: str | None, text: bytes, required: dict[str, type] | None) -> typing.Any:
-        """What an answer says. `wants`: the members that it has to have.
+    def connection_failed(self, node: int, error: OSError) -> Unavailable:
+        """Moves on to the next node, and returns the exception to raise from `error`."""
+        if isinstance(error, TimeoutError):
+            self.silent.add(node)
+        self.fail(node)
+        address = self.addresses[node]
+        return Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}{proxy_hint(address)}")
 
-        Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help. What no node says is the
-        latter, such as the page of a proxy whose node restarts.
+    def read(self, node: int, status: int, retry_after: str | None, text: bytes, required: dict[str, type] | None) -> typing.Any:
+        """Decodes a response. `required` has the names and types of the members that it must contain.
+
+        Raises `Refused` if the request is wrong, and `Unavailable` if another node or a later retry may succeed. The latter includes
+        responses that cannot be from a node, such as the error page of a proxy.
         """
+        self.silent.discard(node)
         if required is RAW_RESPONSE and status == 200:
             return text
         try:
-            answer = json.loads(text or b"null")
+            document = json.loads(text or b"null")
             is_json = True
         except (ValueError, RecursionError):
-            answer, is_json = None, False
-        members = answer if isinstance(answer, dict) else {}
+            document, is_json = None, False
+        members = document if isinstance(document, dict) else {}
         if status < 300 and is_json and all(isinstance(members.get(member), kind) for member, kind in (required or {}).items()):
-            return answer
-        said = f"{self.addresses[node].name}: status {status}, " + (f"{text[:200].decode(errors='replace')!r}" if text else "and nothing else")
+            return document
+        summary = f"{self.addresses[node].name}: status {status}, " + (f"{text[:200].decode(errors='replace')!r}" if text else "empty body")
         if 400 <= status < 500 and not (status in (408, 409, 421, 429) and retry_after) and (members or status == 413):
-            raise Refused(status, members or {"status": status, "detail": said})
+            raise Refused(status, members or {"status": status, "detail": summary})
         self.fail(node)
-        raise Unavailable(members.get("detail", said) if status >= 300 else said)
+        raise Unavailable(members.get("detail", summary) if status >= 300 else summary)
+
+
+class RetryingTransport(NodeList):
+    """The retry loop of the blocking and the async transport. It awaits only what a subclass returns as awaitable."""
+
+    request_once: collections.abc.Callable[..., typing.Any]
+    sleep: collections.abc.Callable[[float], typing.Any]
+
+    def _reset(self) -> None:
+        super()._reset()
+        #: Follows recent response times, so that a slow cluster does not get every request several times.
+        self.failover_seconds = FAILOVER_SECONDS
+
+    async def request_with_retries(
+        self, method: str, path: str, body: typing.Any = None, *, timeout: float = DEFAULT_TIMEOUT_SECONDS, wait: float = 0,
+        limit: float = math.inf, is_idempotent: bool = False, required: dict[str, type] | None = None, headers: dict[str, str] | None = None,
+    ) -> typing.Any:
+        """Tries one node after another, and raises `Unavailable` after `timeout` seconds.
+
+        `wait` is how long a node may hold the request on purpose, as in a long poll, and is added to the timeout. `limit` bounds the
+        total time, including `wait`. If `is_idempotent`, a silent node is abandoned quickly.
+        """
+        data = encode_body(body)
+        now = time.monotonic()
+        deadline, hard_deadline = now + min(timeout or _SINGLE_ATTEMPT_SECONDS, limit), now + limit
+        is_quick = is_idempotent and len(self.addresses) > 1
+        silence = self.failover_seconds if is_quick else _SLOW_FAILOVER_SECONDS
+        allowance = wait + len(data or b"") / _BODY_BYTES_PER_SECOND
+        if self.current in self.silent:
+            self.current = next((node for node in range(len(self.addresses)) if node not in self.silent), self.current)
+        failure: Unavailable | None = None
+        pauses = None
+        while True:
+            started, attempt_timeout = now, AttemptTimeout(silence + allowance)
+            attempt_timeout.limit = min(deadline + wait, hard_deadline) - now
+            attempt_timeout.extension = _LIVE_NODE_FACTOR * silence if is_quick else 0
+            try:
+                result = await resolved(self.request_once(method, path, data, attempt_timeout, required=required, headers=headers))
+            except Unavailable as error:
+                now, timed_out = time.monotonic(), isinstance(error.__cause__, TimeoutError)
+                if not failure and is_idempotent:
+                    # The time in a long poll that broke off must not use up the time for the failover.
+                    deadline = min(deadline + min(wait, now - started), hard_deadline)
+                # An attempt that the deadline cut short says less about the cause than the failure before it.
+                failure = failure if failure and timed_out and attempt_timeout.limit < FAILOVER_SECONDS else error
+            else:
+                if is_quick and not wait:
+                    latency = time.monotonic() - started - allowance
+                    self.failover_seconds = min(max(FAILOVER_SECONDS, 2 * latency, self.failover_seconds / 2), _SLOW_FAILOVER_SECONDS)
+                return result
+            pauses = pauses or backoff_delays(deadline)
+            if not timeout or now >= deadline:
+                raise failure
+            if timed_out:
+                silence = min(2 * silence, _MAX_FAILOVER_SECONDS)
+            elif (pause := next(pauses, None)) is None:
+                raise failure
+            else:
+                await resolved(self.sleep(pause))
+                now = time.monotonic()
+
+
+class TimeBudget:
+    """A timeout that several requests share."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+        self.deadline = time.monotonic() + seconds
+
+    def remaining(self) -> float:
+        """The timeout for the next request. A used-up budget does not return 0, which would allow one more full attempt."""
+        return max(self.deadline - time.monotonic(), 1e-9) if self.seconds else 0
 
 
 def backoff_delays(deadline: float) -> collections.abc.Iterator[float]:
-    """How long to rest before each next try, until the deadline."""
+    """The pauses between retries, with exponential backoff and jitter, until the deadline."""
     pause = 0.05
     while time.monotonic() + pause <= deadline:
         yield pause * random.uniform(0.5, 1)
         pause = min(1, pause * 2)
 
 
+async def resolved(value: typing.Any) -> typing.Any:
+    """Awaits the result of an async transport, and passes that of a blocking transport through."""
+    return await value if isinstance(value, types.CoroutineType) else value
+
+
+def run_blocking(coroutine: Async[A]) -> A:
+    """Runs a coroutine without an event loop. With a blocking transport, it never suspends."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return typing.cast(A, stop.value)
+    raise RuntimeError("a blocking call tried to wait for an event loop")
+
+
+# apus/transport/pool.py
+
+MAX_IDLE_CONNECTIONS = 32
+#: Nodes close a connection that has been idle for 75 s.
+MAX_IDLE_SECONDS = 60
+
+
+class _Poolable(typing.Protocol):
+    address: Address
+    #: When its last response arrived, by `time.monotonic()`.
+    idle_since: float
+
+    @property
+    def is_open(self) -> bool: ...
+
+    def close(self) -> None: ...
+
+
+_Pooled = typing.TypeVar("_Pooled", bound=_Poolable)
+
+
+class ConnectionPool(typing.Generic[_Pooled]):
+    """Idle connections to the current node, oldest first. A connection that is in use belongs to its request, not to the pool.
+
+    It needs no lock, because a connection is only used or closed after an atomic `pop`. That also makes it safe in signal handlers.
+    """
+
+    def __init__(self) -> None:
+        self.idle: collections.deque[_Pooled] = collections.deque()
+
+    def take(self, address: Address) -> _Pooled | None:
+        try:
+            while not self._is_usable(connection := self.idle.pop(), address):
+                connection.close()
+        except IndexError:
+            return None
+        return connection
+
+    def release(self, connection: _Pooled, current: Address) -> None:
+        """Keeps the connection if it is usable, and closes surplus, dead and expired connections, and those to other nodes."""
+        if self._is_usable(connection, current):
+            self.idle.append(connection)
+        else:
+            connection.close()
+        with contextlib.suppress(IndexError):
+            while len(self.idle) > MAX_IDLE_CONNECTIONS or not self._is_usable(self.idle[0], current):
+                self.idle.popleft().close()
+
+    def close(self) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                self.idle.pop().close()
+
+    @staticmethod
+    def _is_usable(connection: _Pooled, address: Address) -> bool:
+        return connection.is_open and connection.address is address and time.monotonic() - connection.idle_since < MAX_IDLE_SECONDS
+
+
 # apus/transport/blocking.py
 
+_SOCKET_BYTES = 1 << 16
+_TIMEOUT_TOLERANCE_SECONDS = 0.005
+
+
+def _resolve(address: Address, timeout: float) -> list[typing.Any]:
+    """Looks a host name up in a thread, because `getaddrinfo` has no timeout."""
+    with contextlib.suppress(socket.gaierror):
+        return socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    result: concurrent.futures.Future[list[typing.Any]] = concurrent.futures.Future()
+
+    def look_up() -> None:
+        try:
+            result.set_result(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM))
+        except OSError as error:
+            result.set_exception(error)
+
+    thread = threading.Thread(target=look_up, name="apus-resolver", daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:
+        # No thread can start while the interpreter shuts down, and `atexit` functions may still submit tasks.
+        look_up()
+    else:
+        thread.join(timeout)
+    if not result.done():
+        raise TimeoutError("the DNS lookup timed out")
+    return result.result()
+
+
 class Connection:
-    """To one node, for one thread."""
+    """A connection to one node. It connects on first use, and carries one request at a time."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
         self.sock: socket.socket | None = None
-        self.timeout: float | None = None
-        self.is_cut = False
+        self.idle_since = 0.0
 
-    def connect(self) -> socket.socket:
-        failure = OSError("it has no address")
-        for family, kind, protocol, _, address in socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM):
+    @property
+    def is_open(self) -> bool:
+        return self.sock is not None
+
+    def request(self, method: str, request: bytes, deadline: AttemptDeadline) -> Response:
+        """Reconnects once if the server closed the connection while it was idle. Closes the connection on any exception."""
+        try:
+            response = None
+            if self.sock:
+                parser = ResponseParser(method)
+                try:
+                    response = self._exchange(self.sock, request, parser, deadline)
+                except OSError as error:
+                    if not is_stale(error, parser):
+                        raise
+            if not response or response.status == 408:
+                self.close()
+                response = self._exchange(self._connect(deadline), request, ResponseParser(method), deadline)
+        except BaseException:
+            # A later request must not read the response to this one.
+            self.close()
+            raise
+        if response.is_last:
+            self.close()
+        self.idle_since = time.monotonic()
+        return response
+
+    def _connect(self, deadline: AttemptDeadline) -> socket.socket:
+        sock = self._connect_tcp(self.address.proxy or self.address, deadline)
+        if self.address.is_secure:
+            if self.address.proxy:
+                check_tunnel(self._exchange(sock, tunnel_request(self.address), ResponseParser("CONNECT"), deadline))
             with fork_guard.lock:
-                self.sock = socket.socket(family, kind, protocol)
-                fork_guard.sockets.add(self.sock)
+                sock = self.sock = tls_context().wrap_socket(sock, server_hostname=self.address.host, do_handshake_on_connect=False)
+                fork_guard.sockets.add(sock)
+            deadline.restart()
+            sock.settimeout(deadline.remaining())
+            sock.do_handshake()
+        deadline.restart()
+        return sock
+
+    def _connect_tcp(self, peer: Address, deadline: AttemptDeadline) -> socket.socket:
+        failure = OSError("the host name has no address")
+        candidates = _resolve(peer, deadline.remaining())
+        for index, (family, kind, protocol, _, socket_address) in enumerate(candidates):
             try:
-                self.sock.settimeout(self.timeout)
-                if self.is_cut:
-                    raise ConnectionAbortedError("it is not wanted any more")
-                self.sock.connect(address)
-                self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if self.address.is_secure:
-                    with fork_guard.lock:
-                        secure = self.sock = tls_context().wrap_socket(self.sock, server_hostname=self.address.host, do_handshake_on_connect=False)
-                        fork_guard.sockets.add(secure)
-                    secure.do_handshake()
-                return self.sock
+                with fork_guard.lock:
+                    sock = self.sock = socket.socket(family, kind, protocol)
+                    fork_guard.sockets.add(sock)
+                # An unreachable address must leave time for the others.
+                sock.settimeout(deadline.remaining() / (len(candidates) - index))
+                sock.connect(socket_address)
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                return sock
             except OSError as error:
                 self.close()
                 failure = error
         raise failure
 
-    def request(self, method: str, request: bytes) -> Response:
-        opened = self.sock or self.connect()
-        opened.sendall(request)
-        reader = ResponseParser(method)
-        while (answer := reader.take(opened.recv(1 << 16))) is None:
-            pass
-        if answer.is_last:
-            self.close()
-        return answer
+    def _exchange(self, sock: socket.socket, request: bytes, parser: ResponseParser, deadline: AttemptDeadline) -> Response:
+        sent = 0
+        while True:
+            try:
+                # Changing the timeout is a system call, and consecutive requests usually need the same one.
+                if abs((seconds := deadline.remaining()) - (sock.gettimeout() or 0)) > _TIMEOUT_TOLERANCE_SECONDS:
+                    sock.settimeout(seconds)
+                if sent < len(request):
+                    sent += (count := sock.send(request[sent:sent + _SOCKET_BYTES]))
+                    deadline.extend(count)
+                elif response := parser.take(data := sock.recv(_SOCKET_BYTES)):
+                    return response
+                else:
+                    deadline.extend(len(data))
+            except TimeoutError:
+                if not self._is_node_alive(deadline.probe_deadline()):
+                    raise
+                deadline.grant_extension()
+
+    def _is_node_alive(self, deadline: AttemptDeadline | None) -> bool:
+        with contextlib.suppress(OSError), contextlib.closing(Connection(self.address)) as probe:
+            return deadline is not None and probe.request("GET", liveness_request(self.address), deadline).status == 200
+        return False
 
     def close(self) -> None:
-        opened, self.sock = self.sock, None
-        if opened:
-            opened.close()
+        sock, self.sock = self.sock, None
+        if sock:
+            sock.close()
 
-    def cut(self) -> None:
-        """Has whoever waits for it go on at once. From any thread, and from signal handlers."""
-        self.is_cut = True
-        if opened := self.sock:
-            with contextlib.suppress(OSError):
-                # One with TLS would forget its keys while another thread still reads.
-                socket.socket.shutdown(opened, socket.SHUT_RDWR)
+    # Closing a client is optional, so dropping one must not cause a `ResourceWarning`.
+    __del__ = close
 
 
-class Transport(NodeList):
-    """Connections to whichever node answers, one for each thread."""
+class Transport(RetryingTransport):
+    """Blocking requests with failover. All threads share one pool of connections."""
 
     def _reset(self) -> None:
         super()._reset()
-        self.local = threading.local()
-
-    def connection(self, timeout: float) -> Connection:
-        fork_guard.check()
-        address = self.addresses[self.current]
-        held: Connection | None = getattr(self.local, "held", None)
-        if held is None or held.address != address:
-            self.drop()
-            held = self.local.held = Connection(address)
-        if held.sock and held.timeout != timeout:
-            held.sock.settimeout(timeout)
-        held.timeout = timeout
-        return held
-
-    def drop(self) -> None:
-        held: Connection | None = getattr(self.local, "held", None)
-        if held:
-            held.close()
-        self.local.held = None
-
-    def fail(self, failed: int) -> None:
-        self.drop()
-        super().fail(failed)
+        self.pool: ConnectionPool[Connection] = ConnectionPool()
 
     def request_once(
         self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
-        """Asks one node. `read` has what it raises."""
+        """Sends a request to the current node. See `AttemptDeadline` for `timeout`, and `read` for the exceptions."""
+        fork_guard.check()
         node = self.current
-        address = self.addresses[node]
+        request = build_request(self.addresses[node], method, path, body, headers)
+        connection = self.pool.take(self.addresses[node]) or Connection(self.addresses[node])
         try:
-            answer = self.connection(timeout).request(method, build_request(address, method, path, body, headers))
+            response = connection.request(method, request, AttemptDeadline(timeout))
+            return self.read(node, response.status, response.retry_after, response.body, required)
         except OSError as error:
-            self.fail(node)
-            raise Unavailable(f"{address.name}: {error or type(error).__name__}") from error
-        except BaseException:
-            # Nobody may get the answer that is still to come.
-            self.drop()
+            raise self.connection_failed(node, error) from error
+        except Unavailable:
+            # Behind a load balancer, a new connection may reach another node.
+            connection.close()
             raise
-        return self.read(node, answer.status, answer.retry_after, answer.body, required)
+        finally:
+            self.pool.release(connection, self.addresses[self.current])
 
-    def request(
-        self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, required: dict[str, type] | None = None,
-        headers: dict[str, str] | None = None,
-    ) -> typing.Any:
-        """Asks one node after the other until one answers, or `timeout` is over."""
-        data = encode_body(body)
-        deadline = time.monotonic() + timeout
-        pauses = backoff_delays(deadline)
-        while True:
-            try:
-                return self.request_once(method, path, data, max(1, min(10, deadline - time.monotonic())) + wait, required=required, headers=headers)
-            except Unavailable:
-                if (pause := next(pauses, None)) is None:
-                    raise
-            self.sleep(pause)
+    def request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
+        """See `request_with_retries`."""
+        return run_blocking(self.request_with_retries(method, path, body, **options))
 
     @staticmethod
     def sleep(seconds: float) -> None:
         time.sleep(seconds)
 
+    def close(self) -> None:
+        """Closes the idle connections. A later request opens a new one."""
+        fork_guard.check()
+        self.pool.close()
+
 
 # apus/backups.py
 
-#: What is sent in one request, unless a single line is longer.
+#: The size of one import request, unless a single line is longer.
 _RESTORE_REQUEST_BYTES = 1 << 20
 
 
 class _BackupTransport(Transport):
-    """The nodes of a client, for bodies that are lines of JSON."""
+    """Sends requests to a client's nodes, with bodies in JSON Lines."""
 
     def __init__(self, nodes: typing.Any, timeout: float) -> None:
         if not isinstance(nodes, NodeList):
-            raise NotImplementedError("a cluster in memory has no backups")
+            raise NotImplementedError("the in-memory cluster does not support backups")
         self.addresses = nodes.addresses
         self.timeout = timeout
         ProcessLocal.__init__(self)
@@ -1756,11 +2147,11 @@ class _BackupTransport(Transport):
             return super().read(node, status, retry_after, text, required)
         if _last_line(text).get("kind") not in ("more", "end"):
             self.fail(node)
-            raise Unavailable(f"{self.addresses[node].name}: the answer is no page of a backup")
+            raise Unavailable(f"{self.addresses[node].name}: the response is not a page of a backup")
         return text
 
-    def repeat(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
-        """Asks one node after the other. A page may be asked for again, and lines may be sent again."""
+    def transfer(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
+        """Retries on other nodes, which is safe for exports and imports. A page takes long, so the timeout does not cut an attempt short."""
         pauses = backoff_delays(time.monotonic() + self.timeout)
         while True:
             try:
@@ -1772,7 +2163,7 @@ class _BackupTransport(Transport):
 
 
 def _last_line(lines: bytes) -> dict[str, typing.Any]:
-    """The last line; empty if it is no object."""
+    """Parses the last line. Returns an empty dict if it is not a JSON object."""
     try:
         line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1:])
     except ValueError:
@@ -1781,18 +2172,18 @@ def _last_line(lines: bytes) -> dict[str, typing.Any]:
 
 
 def write_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], only_settings: bool) -> dict[str, typing.Any]:
-    cluster = _BackupTransport(nodes, timeout)
+    transport = _BackupTransport(nodes, timeout)
     try:
         with _destination(path) as file:
             query = "?only_settings=true" if only_settings else ""
             while True:
-                page = cluster.repeat("GET", "/api/export" + query)
+                page = transport.transfer("GET", "/api/export" + query)
                 file.write(page)
                 if (last := _last_line(page))["kind"] == "end":
                     return last
                 query = f"?after={last['after']}"
     finally:
-        cluster.drop()
+        transport.close()
 
 
 @contextlib.contextmanager
@@ -1805,13 +2196,13 @@ def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typin
             yield file
         return
     target = os.path.realpath(path)
-    # Only its owner can read such a file.
-    number, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(target)}.", os.path.dirname(target))
+    # A backup has secrets, and `mkstemp` makes the file readable only by its owner.
+    descriptor, temporary = tempfile.mkstemp(".tmp", f".{os.path.basename(target)}.", os.path.dirname(target))
     try:
-        with open(number, "wb") as file:
+        with open(descriptor, "wb") as file:
             yield file
             file.flush()
-            os.fsync(number)
+            os.fsync(descriptor)
         os.replace(temporary, target)
     except BaseException:
         os.unlink(temporary)
@@ -1820,17 +2211,17 @@ def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typin
 
 
 def _sync_directory(path: str | os.PathLike[str]) -> None:
-    """The new name of a file outlasts a loss of power only after this. Windows cannot open a folder."""
+    """Makes a rename durable. Windows cannot open a directory."""
     if os.name == "nt":
         return
     try:
-        folder = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
+        directory = os.open(os.path.dirname(path) or ".", os.O_RDONLY)
         try:
-            os.fsync(folder)
+            os.fsync(directory)
         finally:
-            os.close(folder)
+            os.close(directory)
     except OSError as error:
-        log.warning("%s is written, but a loss of power may still take it: %s", path, error)
+        log.warning("%s was written, but may be lost in a power failure: %s", path, error)
 
 
 def _backup_lines(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
@@ -1841,14 +2232,14 @@ def _backup_lines(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
 
 
 def _verify_backup(file: typing.BinaryIO) -> None:
-    """Half a backup looks like a whole one of a smaller cluster."""
+    """Without this check, a truncated backup would look like a complete backup of a smaller cluster."""
     checksum, last = 0, b""
     for line in _backup_lines(file):
         checksum, last = zlib.crc32(last, checksum), line
     if (end := _last_line(last)).get("kind") != "end":
-        raise ValueError(f"{file.name} lacks the last line of a backup: it was cut off, or is none. Nothing was changed")
+        raise ValueError(f"{file.name} lacks the last line of a backup: it is truncated, or is not a backup. Nothing was changed")
     if end.get("crc32") != checksum:
-        raise ValueError(f"{file.name} has another checksum than its last line says: it is damaged. Nothing was changed")
+        raise ValueError(f"{file.name} has another checksum than the one in its last line: it is damaged. Nothing was changed")
     file.seek(0)
 
 
@@ -1863,18 +2254,18 @@ def _restore_requests(file: typing.BinaryIO) -> collections.abc.Iterator[bytes]:
 
 
 def restore_backup(nodes: typing.Any, timeout: float, path: str | os.PathLike[str], **flags: bool) -> dict[str, typing.Any]:
-    cluster = _BackupTransport(nodes, timeout)
+    transport = _BackupTransport(nodes, timeout)
     query = "&".join(f"{name}=true" for name, is_set in flags.items() if is_set)
-    sums: dict[str, typing.Any] = {}
+    totals: dict[str, typing.Any] = {}
     try:
         with open(path, "rb") as file:
             _verify_backup(file)
             for part in _restore_requests(file):
-                for name, value in cluster.repeat("POST", "/api/import" + ("?" + query if query else ""), part, {"tasks": int}).items():
-                    sums[name] = sorted({*sums.get(name, []), *value}) if isinstance(value, list) else sums.get(name, 0) + value
+                for name, value in transport.transfer("POST", "/api/import" + ("?" + query if query else ""), part, {"tasks": int}).items():
+                    totals[name] = sorted({*totals.get(name, []), *value}) if isinstance(value, list) else totals.get(name, 0) + value
     finally:
-        cluster.drop()
-    return sums
+        transport.close()
+    return totals
 
 
 # apus/callables.py
@@ -2411,27 +2802,27 @@ __version__ = "1.3.0"
 # apus/tracing.py
 
 @contextlib.contextmanager
-def trace_span(operation: str, task_type: str, about: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[None]:
-    """One trace goes from a submission, whose headers are `carrier`, to the attempts, where these are in the metadata."""
+def trace_span(operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[None]:
+    """Opens a span if the application uses OpenTelemetry. `carrier` is a submission's request headers, or an attempt's metadata."""
     if "opentelemetry" not in sys.modules:
         yield
         return
     from opentelemetry import propagate, trace
 
-    is_sent = operation == "send"
-    about = {"messaging.system": "apus", "messaging.operation.type": operation, "messaging.destination.name": task_type} | about
+    is_producer = operation == "send"
+    attributes = {"messaging.system": "apus", "messaging.operation.type": operation, "messaging.destination.name": task_type} | attributes
     with trace.get_tracer("apus", __version__).start_as_current_span(
-        f"{'submit' if is_sent else operation} {task_type}", None if is_sent else propagate.extract(carrier),
-        trace.SpanKind.PRODUCER if is_sent else trace.SpanKind.CONSUMER, about,
+        f"{'submit' if is_producer else operation} {task_type}", None if is_producer else propagate.extract(carrier),
+        trace.SpanKind.PRODUCER if is_producer else trace.SpanKind.CONSUMER, attributes,
     ):
-        if is_sent:
+        if is_producer:
             propagate.inject(carrier)
         yield
 
 
 @contextlib.contextmanager
 def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> collections.abc.Iterator[dict[str, str]]:
-    """The headers of a submission. `are_declared`: the cluster takes the types before it has seen a worker that serves them."""
+    """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
     names = sorted(set(task_types))
     headers = {"Apus-Declared": ", ".join(map(quote_header, names))} if are_declared else {}
     with trace_span("send", ", ".join(names), {}, headers):
@@ -2514,7 +2905,7 @@ class Context:
     _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
 
     @classmethod
-    def _of(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
+    def _from_lease(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
         """`task` is as in the response of `POST /api/leases`."""
         return cls(
             id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
@@ -2629,7 +3020,7 @@ class Context:
             if outcome and outcome["status"] != "completed":
                 raise TaskFailed(outcome)
             value = self._result(outcome) if outcome else None
-            values.append(target._back(value) if outcome and isinstance(target, TaskHandle) else value)
+            values.append(target._load_result(value) if outcome and isinstance(target, TaskHandle) else value)
         return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskHandle)) else values
 
     def again(self, items: collections.abc.Iterable[typing.Any]) -> None:
@@ -3025,7 +3416,7 @@ class Definition:
         elif callable(options.get("unique")):
             resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
         self._check_unique(resolved)
-        return Call(self, payload, options_to_json(resolved), size, steps)
+        return Call(self, payload, options_to_json(resolved), size, steps, options.get("submit_timeout"))
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:
@@ -3096,7 +3487,7 @@ class Definition:
 
     def _write_result(self, result: typing.Any) -> typing.Any:
         # A stray return value of a function that is annotated `-> None` is no reason to fail work that has succeeded.
-        if self.result.forms == {"null"}:
+        if self.result.json_kinds == {"null"}:
             return None
         try:
             return current_codec().write(self.name, self.result.dump(result, "result"), "result")
@@ -3157,6 +3548,7 @@ class Call(typing.Generic[R]):
     size: int = dataclasses.field(default=0, compare=False, repr=False)
     #: The arguments that are workflow steps, or lists of steps.
     promised: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
+    submit_timeout: Duration | None = dataclasses.field(default=None, compare=False)
 
     def __repr__(self) -> str:
         return f"{self.definition.name}.call({self.payload!r})"
@@ -3596,27 +3988,45 @@ if typing.TYPE_CHECKING:
 
 
 @dataclasses.dataclass(frozen=True)
+class Progress:
+    """The latest report of a running attempt, from `apus.current.progress`."""
+
+    #: From 0 to 1.
+    fraction: float
+    note: str | None
+    #: When the cluster received the report.
+    at: datetime.datetime
+
+
+def _progress_of(task: dict[str, typing.Any]) -> Progress | None:
+    if not (report := task.get("progress")):
+        return None
+    # Python 3.10 does not parse the suffix "Z".
+    return Progress(float(report["fraction"]), report["note"], datetime.datetime.fromisoformat(report["at"].replace("Z", "+00:00")))
+
+
+@dataclasses.dataclass(frozen=True)
 class TaskHandle(TaskReference, typing.Generic[R]):
-    """A task that the cluster has. Its nodes are those of `APUS_URL`."""
+    """A submitted task. Its methods contact the nodes in `APUS_URL`."""
 
     id: str
-    #: What makes a value of the result; None: it is JSON.
+    #: Converts the result to the function's return type. If None, the result is plain JSON.
     definition: Definition | None = dataclasses.field(default=None, compare=False, repr=False)
 
     def result(self, timeout: float | None = 60) -> R:
-        """Waits for what the function returns; with `timeout=None` for ever. Raises what `Client.result` does."""
+        """Waits for the function's return value. See `Client.result` for `timeout` and the exceptions."""
 
-        return self._back(default_client().result(self.id, timeout))
+        return self._load_result(default_client().result(self.id, timeout))
 
     async def aresult(self, timeout: float | None = 60) -> R:
 
-        return self._back(await default_client(AsyncClient).result(self.id, timeout))
+        return self._load_result(await default_client(AsyncClient).result(self.id, timeout))
 
-    def _back(self, result: typing.Any) -> R:
+    def _load_result(self, result: typing.Any) -> R:
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits for its end, and returns its status then. Raises `TimeoutError` if it does not end in time."""
+        """Waits for the task to end, and returns its final status. Raises `TimeoutError` if it does not end in time."""
 
         return str(default_client()._ended(self.id, timeout)["status"])
 
@@ -3624,60 +4034,70 @@ class TaskHandle(TaskReference, typing.Generic[R]):
 
         return str(default_client().task(self.id)["status"])
 
+    def progress(self) -> Progress | None:
+        """Returns None if the task is not running, or its attempt has not reported progress yet."""
+
+        return _progress_of(default_client().task(self.id))
+
+    async def aprogress(self) -> Progress | None:
+
+        return _progress_of(await default_client(AsyncClient).task(self.id))
+
     def cancel(self) -> None:
-        """Has it end without a result. If it runs it is told to stop."""
+        """Cancels the task. If it is running, its worker is told to stop it."""
 
         default_client().cancel(self.id)
 
 
 class Task(typing.Generic[P, C, S, R]):
-    """A function that runs tasks. What is here besides `__call__` is also on the function itself, which its decorator returns."""
+    """A task function. The decorator returns the original function, with these methods added as attributes."""
 
     def __init__(self, definition: Definition, options: dict[str, typing.Any]) -> None:
         self.definition = definition
         self.options = options
 
-    def __call__(self, *arguments: P.args, **named: P.kwargs) -> C:
-        """Calls the function, here and now."""
-        return typing.cast(C, self.definition.function(*arguments, **named))
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> C:
+        """Calls the function directly, in this process."""
+        return typing.cast(C, self.definition.function(*args, **kwargs))
 
-    def call(self, *arguments: S.args, **named: S.kwargs) -> Call[R]:
-        """A call for `submit_many`. Raises `TypeError` if an argument is not as its annotation says."""
-        return self.definition.call(self.options, arguments, named)
+    def call(self, *args: S.args, **kwargs: S.kwargs) -> Call[R]:
+        """Builds a call for `submit_many` or a workflow. Raises `TypeError` if an argument does not match its annotation."""
+        return self.definition.call(self.options, args, kwargs)
 
-    def submit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
-        """Has a worker call the function. Returns once the task is safe."""
+    def submit(self, *args: S.args, **kwargs: S.kwargs) -> TaskHandle[R]:
+        """Submits a call for a worker to run. Returns once the cluster has stored the task."""
 
-        return typing.cast("TaskHandle[R]", default_client().submit_call(self.call(*arguments, **named)))
+        return typing.cast("TaskHandle[R]", default_client().submit_call(self.call(*args, **kwargs)))
 
-    async def asubmit(self, *arguments: S.args, **named: S.kwargs) -> TaskHandle[R]:
+    async def asubmit(self, *args: S.args, **kwargs: S.kwargs) -> TaskHandle[R]:
 
-        return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*arguments, **named)))
+        return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*args, **kwargs)))
 
-    def submit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
-        """Has a worker call the function if the cursor's transaction commits. See `Client.submit_in`."""
-        return str(insert_task(cursor, self.call(*arguments, **named).body))
+    def submit_in(self, transaction: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
+        """Submits a call only if the database transaction commits. See `Client.submit_in`."""
+        return str(insert_task(transaction, self.call(*args, **kwargs).body))
 
-    async def asubmit_in(self, cursor: typing.Any, /, *arguments: S.args, **named: S.kwargs) -> str:
-        return str(await insert_task_async(cursor, self.call(*arguments, **named).body))
+    async def asubmit_in(self, transaction: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
+        return str(await insert_task_async(transaction, self.call(*args, **kwargs).body))
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, C, S, R]:
-        """The same function, whose submissions say this, too."""
+        """Returns a copy whose submissions also have these options."""
         added = check_option_names(dict(options), Options.__annotations__, f"{self.definition.name}.with_options")
         return Task(self.definition, self.options | added)
 
     def handle(self, id: str) -> TaskHandle[R]:
-        """A task that was submitted before, perhaps by another process."""
+        """Returns the handle of a task that was submitted earlier, possibly by another process."""
         return TaskHandle(id, self.definition)
 
 
 # apus/batches.py
 
-#: Nodes take ten times as many, but a batch that is refused in part is told of sooner.
+#: Nodes accept ten times as many, but smaller batches report a rejected call sooner.
 _BATCH_TASKS = 1000
 
 
-async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
+async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[Call[R]], timeout: float | None) -> list[TaskHandle[R]]:
+    total = TimeBudget(timeout) if timeout else None
     handles: list[TaskHandle[R]] = []
     batch: list[Call[R]] = []
     size = 0
@@ -3688,117 +4108,159 @@ async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[
             raise TypeError(f"submit_many takes calls, such as add.call(1), got {call!r:.80}")
         size += call.size
         if len(batch) == _BATCH_TASKS or batch and size > MAX_BATCH_BYTES:
-            handles += await _submit_batch(client, batch)
+            handles += await _submit_batch(client, batch, total)
             batch, size = [], call.size
         batch.append(call)
-    return handles + await _submit_batch(client, batch)
+    return handles + await _submit_batch(client, batch, total)
 
 
-async def _submit_batch(client: Operations, calls: list[Call[R]]) -> list[TaskHandle[R]]:
-    """Raises `Refused` for the first one that is refused, and `Unavailable` if some find no room in time."""
+async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBudget | None) -> list[TaskHandle[R]]:
+    """Raises `Refused` for the first rejected call, and `Unavailable` if the cluster has not accepted all calls in time."""
+    budget = total or TimeBudget(shortest_submit_timeout(*(call.submit_timeout for call in calls)) or client.timeout)
     ids: dict[int, str] = {}
-    left = {index: client._keyed(call.body) for index, call in enumerate(calls)}
-    pauses = backoff_delays(time.monotonic() + client.timeout)
-    while left:
+    pending = {index: client._with_idempotency_key(call.body, budget.seconds) for index, call in enumerate(calls)}
+    is_idempotent = all(body["idempotency_key"] is not None for body in pending.values())
+    pauses = backoff_delays(time.monotonic() + budget.remaining())
+    while pending:
         with submission_headers(call.definition.name for call in calls) as headers:
-            answer = await client._request("POST", "/api/tasks/batch", list(left.values()), headers=headers, required={"results": list})
+            response = await client._request(
+                "POST", "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
+                required={"results": list})
         problem = None
-        for index, told in zip(list(left), answer["results"]):
-            if "id" in told:
-                ids[index] = told["id"]
-                del left[index]
+        for index, result in zip(list(pending), response["results"]):
+            if "id" in result:
+                ids[index] = result["id"]
+                del pending[index]
                 continue
-            problem = told["error"]
-            if problem["status"] < 500 and problem["status"] != 429:
+            problem = result["error"]
+            # After a failover, the cluster may still be processing the first request with this key.
+            if problem["status"] < 500 and problem["status"] != 429 and not f"{problem.get('type')}".endswith("#key-pending"):
                 raise Refused(problem["status"], problem | {"detail": f"{calls[index]!r:.80}: {problem.get('detail')}"})
-        if problem:
+        if pending:
             if (pause := next(pauses, None)) is None:
-                raise Unavailable(problem.get("detail"))
+                raise Unavailable(problem.get("detail") if problem else "the response to a batch has too few results")
             await client._sleep(pause)
     return [TaskHandle(ids[index], call.definition) for index, call in enumerate(calls)]
 
 
 # apus/operations.py
 
-class Operations:
-    """What clients do, whoever waits for the answers: `ask` and `rest` of `nodes` may be `async` or not."""
+#: A long poll hides a silent node for as long as it lasts. The first one is shorter, because the node has not responded yet.
+_FIRST_POLL_SECONDS = 0.5
+_POLL_SECONDS = 5
+#: How long after the end of a wait its last response may arrive.
+_RESPONSE_GRACE_SECONDS = 0.5
 
-    def __init__(self, nodes: typing.Any, timeout: float = 30) -> None:
+
+class _UnavailableWhileWaiting(Unavailable, TimeoutError):
+    """The timeout of a wait expired while no node responded. Callers may handle it as either exception."""
+
+
+class Operations:
+    """The operations of a client. `nodes` is a blocking or an async transport."""
+
+    def __init__(self, nodes: typing.Any, timeout: Duration | None = None) -> None:
         self._nodes = nodes
         self.timeout = timeout
 
+    @property
+    def timeout(self) -> float:
+        """How many seconds a request may take, including its retries, before it raises `Unavailable`."""
+        return self._timeout
+
+    @timeout.setter
+    def timeout(self, timeout: Duration | None) -> None:
+        self._timeout = default_timeout() if timeout is None else check_timeout(timeout, "timeout", allow_zero=True)
+
     async def _request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
-        answer = self._nodes.request(method, path, body, timeout=self.timeout, **options)
-        return current_codec().read(await answer if inspect.isawaitable(answer) else answer)
+        options.setdefault("timeout", self._timeout)
+        return current_codec().read(await resolved(self._nodes.request(method, path, body, **options)))
 
     async def _sleep(self, seconds: float) -> None:
-        rest = self._nodes.sleep(seconds)
-        if inspect.isawaitable(rest):
-            await rest
+        await resolved(self._nodes.sleep(seconds))
 
-    def _keyed(self, body: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """With a key, so that a request can be repeated whose answer is lost. It is encoded once, so each repeat has the same bytes."""
+    def _with_idempotency_key(self, body: dict[str, typing.Any], timeout: float) -> dict[str, typing.Any]:
+        """Makes a submission safe to retry. The codec runs only once, so that every retry has the same bytes."""
         body = current_codec().write_tasks(body)
         if "idempotency_key" in body:
             return body
-        # As long as the request may be repeated, at least.
-        window = min(max(GENERATED_KEY_SECONDS, 2 * self.timeout), MAX_KEY_SECONDS)
+        # The node must remember the key for as long as the request may be retried.
+        window = min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
         return {"idempotency_key": f"{uuid.uuid4()}", "idempotency_window": window} | body
 
+    async def _submit(self, body: dict[str, typing.Any], submit_timeout: Duration | None, *, is_declared: bool) -> str:
+        timeout = self._timeout if submit_timeout is None else check_timeout(submit_timeout, "submit_timeout")
+        body = self._with_idempotency_key(body, timeout)
+        with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
+            response = await self._request(
+                "POST", "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
+        return str(response["id"])
+
     async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        """Submits a task, and returns its id once it is safe.
+        """Submits a task, and returns its id once the cluster has stored it.
 
-        `options` are the fields of `POST /api/tasks`: priority, queue, delay, max_retries ... If an answer is lost the request is
-        repeated under an idempotency key, so there is one task all the same. Nodes forget a key of yours after a day, and one that
-        this function makes after 10 minutes, unless `idempotency_window` says otherwise.
+        `options` are the fields of `POST /api/tasks`, such as `priority`, `queue` and `delay`, and `submit_timeout`, which replaces the
+        client's timeout. Retries use an idempotency key, so a lost response creates no duplicate. Nodes keep your own key for a day and
+        a generated key for 10 minutes, unless `idempotency_window` is set.
         """
-        body = self._keyed({"task_type": task_type, "payload": payload} | options_to_json(options))
-        with submission_headers([task_type], are_declared=False) as headers:
-            return str((await self._request("POST", "/api/tasks", body, headers=headers, required={"id": str}))["id"])
+        body = {"task_type": task_type, "payload": payload} | options_to_json(options)
+        return await self._submit(body, options.get("submit_timeout"), is_declared=False)
 
-    async def submit_many(self, calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
-        """Submits calls of functions: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all of them are safe.
+    async def submit_many(self, calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
+        """Submits calls in batches: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all are stored.
 
-        They go in batches, of which no answer can be lost either. Raises `Refused`, which names the first call that the cluster does not
-        take; others may be submitted then.
+        `submit_timeout` bounds all batches together. Without it, each batch has the shortest `submit_timeout` of its calls, or the
+        client's timeout. `Refused` names the first call that the cluster rejected. After an exception, some calls may have been submitted.
         """
-        return await submit_in_batches(self, calls)
+        return await submit_in_batches(self, calls, shortest_submit_timeout(submit_timeout))
 
     async def submit_call(self, call: Call[R]) -> TaskHandle[R]:
-        """The same of one call."""
-        with submission_headers([call.definition.name]) as headers:
-            answer = await self._request("POST", "/api/tasks", self._keyed(call.body), headers=headers, required={"id": str})
-        return TaskHandle(answer["id"], call.definition)
+        """Submits one call."""
+        return TaskHandle(await self._submit(call.body, call.submit_timeout, is_declared=True), call.definition)
 
     async def task(self, id: str, wait: float = 0) -> dict[str, typing.Any]:
-        """All that is known of a task; with `wait`, once it has ended or so many seconds are over."""
-        wait = min(wait, 60)
-        answer = await self._request("GET", f"/api/tasks/{path_segment(id)}?wait={wait:g}", wait=wait, required={"status": str})
-        return typing.cast(dict[str, typing.Any], answer)
+        """Returns all fields of a task. With `wait`, it first waits up to that many seconds for the task to end."""
+        return await self._poll(id, min(wait, 60))
+
+    async def _poll(self, id: str, wait: float, deadline: float = math.inf) -> dict[str, typing.Any]:
+        wait = max(0, min(wait, deadline - time.monotonic()))
+        return await self._get_before(deadline, f"/api/tasks/{path_segment(id)}?wait={wait:g}", wait)
+
+    async def _get_before(self, deadline: float, path: str, wait: float = 0) -> dict[str, typing.Any]:
+        """Gets a task or a workflow for a caller that waits until `deadline`."""
+        # Even a wait of 0 s needs time for a response, and for one failover.
+        limit = max(deadline - time.monotonic(), _RESPONSE_GRACE_SECONDS) + _RESPONSE_GRACE_SECONDS
+        try:
+            response = await self._request("GET", path, wait=wait, limit=limit, is_idempotent=True, required={"status": str})
+        except Unavailable as error:
+            if limit > self._timeout and time.monotonic() < deadline:
+                raise
+            raise _UnavailableWhileWaiting(f"the wait timed out while no node was available: {error}") from error
+        return typing.cast(dict[str, typing.Any], response)
 
     async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
-        """All that is known of a task, once it has ended. Raises `TimeoutError` if it does not in time; None: it may take for ever."""
+        """Waits for a task to end, and returns all of its fields. Raises `TimeoutError` after `timeout` seconds; None means no limit."""
         timeout = math.inf if timeout is None else timeout
         deadline = time.monotonic() + timeout
-        while True:
-            task = await self.task(id, wait=max(0, min(20, deadline - time.monotonic())))
-            if task["status"] in FINAL_STATUSES:
-                return task
+        wait: float = _FIRST_POLL_SECONDS
+        while (task := await self._poll(id, wait, deadline))["status"] not in FINAL_STATUSES:
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"task {id} is still {task['status']} after {round(timeout, 2):g} s{await self._reason(id)}")
+            wait = _POLL_SECONDS
+        return task
 
     async def _reason(self, id: str) -> str:
-        """Why a task has not ended, if a node answers at once."""
+        """Explains why a task has not ended, if the first attempt to find out succeeds."""
         with contextlib.suppress(Refused, Unavailable):
-            answer = self._nodes.request("GET", f"/api/tasks/{path_segment(id)}/why", timeout=0, required={"detail": str})
-            return f": {(await answer if inspect.isawaitable(answer) else answer)['detail']}"
+            response = await resolved(self._nodes.request("GET", f"/api/tasks/{path_segment(id)}/why", timeout=0, required={"detail": str}))
+            return f": {response['detail']}"
         return ""
 
     async def result(self, id: str, timeout: float | None = 60) -> typing.Any:
-        """Waits for the result of a task; with `timeout=None` for ever.
+        """Waits for the result of a task. `timeout=None` means no limit.
 
-        Raises `TaskFailed` if it ends without one, `TimeoutError` if it does not end in time, and `Unavailable` if the nodes that keep a
-        large result do not answer.
+        Raises `TaskFailed` if the task ends without a result, `TimeoutError` if it does not end in time, and `Unavailable` if the cluster,
+        or the nodes that store a large result, do not respond.
         """
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         while True:
@@ -3809,49 +4271,49 @@ class Operations:
             if task["result"] is not None or size <= len("null"):
                 return current_codec().require_decoded(task["result"], "result")
             if not task.get("result_holders"):
-                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"nobody has its result of {size} bytes any more"}})
+                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"no node has its result of {size} bytes any more"}})
             if time.monotonic() >= deadline:
-                raise Unavailable(f"task {id} is completed, and none of {task['result_holders']}, which keep its result, answers")
+                raise Unavailable(f"task {id} is completed, but the nodes that store its result do not respond: {task['result_holders']}")
             await self._sleep(0.2)
 
     async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
-        """Everything else that nodes can do: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
+        """Sends any request of the HTTP API: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
         return await self._request(method, path, current_codec().write_tasks(body, path))
 
     async def cancel(self, id: str) -> None:
-        """Has a task end without a result. One that runs is told to stop."""
+        """Cancels a task. If it is running, its worker is told to stop it."""
         await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
 
     async def complete(self, id: TaskId, result: typing.Any = None) -> bool:
-        """Ends a task of the type `apus.wait` with a result. False: it had ended before, perhaps by this call, if an answer was lost."""
+        """Completes a task of type `apus.wait`. Returns False if it had already ended, possibly through an earlier try of this request."""
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/complete", {"result": result}))["recorded"])
 
     async def fail(self, id: TaskId, message: str = "", *, type: str = "rejected") -> bool:
-        """The same with a failure."""
+        """Like `complete`, but fails the task."""
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
 
     async def signal(self, name: str, value: typing.Any = True, *, ttl: Duration | None = None) -> bool:
-        """Gives a signal its value, for tasks that wait for it now or within `ttl` (a week). False: it had one before, which stays."""
+        """Sets a signal for tasks that wait for it now or within `ttl` (a week). Returns False, and keeps the old value, if it was set."""
         query = "" if ttl is None else f"?ttl={math.ceil(option_to_json(ttl))}"
         return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
 
     async def upload(
         self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
     ) -> str:
-        """Stores some bytes, or the file at a path, where each node can hand them out. Returns their id. `ttl`: for how long (a day)."""
+        """Stores bytes, or the file at a path, in the cluster for `ttl` (a day). Returns an id for `download`."""
         if not isinstance(file, (bytes, bytearray, memoryview)):
-            with open(file, "rb") as opened:  # noqa: ASYNC230  It is small.
+            with open(file, "rb") as opened:  # noqa: ASYNC230  The size is limited.
                 name, file = name or os.path.basename(file), opened.read(MAX_FILE_BYTES + 1)
         if len(content := RawBody(file)) > MAX_FILE_BYTES:
-            raise Refused(413, {"status": 413, "detail": f"a file may have {MAX_FILE_BYTES} bytes, this one has more"})
+            raise Refused(413, {"status": 413, "detail": f"the file exceeds the limit of {MAX_FILE_BYTES} bytes"})
         query = {"name": name, "ttl": None if ttl is None else math.ceil(option_to_json(ttl))}
         path = "/api/files?" + urllib.parse.urlencode({key: value for key, value in query.items() if value is not None}, quote_via=urllib.parse.quote)
-        guessed, packing = mimetypes.guess_type(name or "")
-        headers = {"Content-Type": content_type or (None if packing else guessed) or "application/octet-stream"}
+        guessed_type, encoding = mimetypes.guess_type(name or "")
+        headers = {"Content-Type": content_type or (None if encoding else guessed_type) or "application/octet-stream"}
         return str((await self._request("POST", path.rstrip("?"), content, headers=headers, wait=FILE_TRANSFER_SECONDS, required={"id": str}))["id"])
 
     async def download(self, id: str) -> bytes:
-        """What `upload` has stored."""
+        """Returns the content of a file that `upload` stored."""
         return bytes(await self._request("GET", f"/api/files/{path_segment(id)}", wait=FILE_TRANSFER_SECONDS, required=RAW_RESPONSE))
 
     async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
@@ -3859,9 +4321,9 @@ class Operations:
         return await workflow._send(self)
 
     async def retry(self, id: TaskId, payloads: collections.abc.Mapping[str, typing.Any] | None = None, /, **more: typing.Any) -> None:
-        """Runs again what has not completed, of a workflow or of a task, and with other payloads if need be.
+        """Retries a task, or the steps of a workflow that have not completed, optionally with new payloads or calls.
 
-        Those of a workflow's steps go by their refs: `client.retry(order, pay=13)`. That of a task is `payload=13`. A call may stand for each.
+        Name a workflow's steps by their refs, as in `client.retry(order, pay=13)`, and a single task's payload as `payload=13`.
         """
 
         await retry_with_payloads(self, option_to_json(id), {**(payloads or {}), **more})
@@ -4117,45 +4579,55 @@ lifespan = default_registry.lifespan
 
 # apus/client.py
 
-def blocking(
-    steps: collections.abc.Callable[typing.Concatenate[Operations, P], Async[A]],
-) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
-    """The same in the thread that asks: over `_Nodes` no step ever waits for a loop."""
+_ClientType = typing.TypeVar("_ClientType", bound="Client")
 
-    @functools.wraps(steps)
-    def run(self: Client, /, *arguments: P.args, **named: P.kwargs) -> A:
-        try:
-            steps(self._operations, *arguments, **named).send(None)
-        except StopIteration as end:
-            return typing.cast(A, end.value)
-        raise RuntimeError("it waits for an event loop")
+
+def blocking(
+    operation: collections.abc.Callable[typing.Concatenate[Operations, P], Async[A]],
+) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
+    """Turns an operation into a method of `Client`."""
+
+    @functools.wraps(operation)
+    def run(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> A:
+        return run_blocking(operation(self._operations, *args, **kwargs))
 
     return run
 
 
 class Client:
-    """Submits tasks, and gets their results. One for all threads. Without an address it asks the nodes of `APUS_URL`.
+    """Submits tasks and gets their results. It is safe to share between threads, and to use after a fork.
 
-    `token` is for a cluster that wants one; without it, that of `APUS_TOKEN` is sent, if there is one.
+    `nodes` defaults to `APUS_URL`, `token` to `APUS_TOKEN`, and `timeout` to `APUS_TIMEOUT` or 30 seconds.
     """
 
-    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+    def __init__(self, *nodes: str, timeout: Duration | None = None, token: str | None = None) -> None:
         self._operations = Operations(Transport(nodes, token), timeout)
 
     @classmethod
-    def _over(cls, nodes: typing.Any) -> Client:
-        made = cls.__new__(cls)
-        made._operations = Operations(nodes)
-        return made
+    def _from_transport(cls, nodes: typing.Any) -> Client:
+        """A client that uses an existing transport."""
+        client = cls.__new__(cls)
+        client._operations = Operations(nodes)
+        return client
 
     @property
     def timeout(self) -> float:
-        """For how long nodes are asked until one answers, in seconds."""
+        """How many seconds a request may take, including its retries, before it raises `Unavailable`. 0 means one attempt of 1 s."""
         return self._operations.timeout
 
     @timeout.setter
-    def timeout(self, seconds: float) -> None:
-        self._operations.timeout = seconds
+    def timeout(self, timeout: Duration | None) -> None:
+        self._operations.timeout = timeout
+
+    def close(self) -> None:
+        """Closes the idle connections. The client remains usable."""
+        self._operations._nodes.close()
+
+    def __enter__(self: _ClientType) -> _ClientType:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     submit = blocking(Operations.submit)
     submit_many = blocking(Operations.submit_many)
@@ -4173,156 +4645,312 @@ class Client:
     retry = blocking(Operations.retry)
     _ended = blocking(Operations.ended)
 
-    def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        """Submits a task if the transaction of a cursor commits, and else not. Returns the task's idempotency key.
+    def submit_in(self, transaction: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        """Submits a task only if the transaction of a database session, connection or cursor commits. Returns the task's idempotency key.
 
-        No node is asked: the task is a row of the table `apus_outbox`, until a `Relay` has sent it.
+        No node is contacted: the task waits in the table `apus_outbox` until a `Relay` sends it.
         """
-        return str(insert_task(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
+        return str(insert_task(transaction, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     def backup(self, path: str | os.PathLike[str], *, only_settings: bool = False) -> dict[str, typing.Any]:
-        """Writes settings, keys, tasks and workflows to a file, which gets its name when it is whole. Returns its last line: the counts."""
+        """Writes settings, keys, tasks and workflows to a file, which is replaced atomically. Returns the counts from its last line."""
         return dict(write_backup(self._operations._nodes, self.timeout, path, only_settings))
 
     def restore(
         self, path: str | os.PathLike[str], *, paused: bool = False, keep_settings: bool = False, foreign: bool = False,
     ) -> dict[str, typing.Any]:
-        """Takes a backup in, and returns the sums of what `POST /api/import` answers. Known tasks are passed over.
+        """Imports a backup, skipping tasks that the cluster already has. Returns the totals of the responses to `POST /api/import`.
 
-        A task that ended after its line was written runs again. Raises `ValueError`, and changes nothing, if the file is not whole.
+        A task that ended after its line was written runs again. Raises `ValueError`, and changes nothing, if the file is incomplete.
         """
         flags = {"paused": paused, "keep_settings": keep_settings, "foreign": foreign}
         return dict(restore_backup(self._operations._nodes, self.timeout, path, **flags))
 
 
 @functools.cache
-def _cached_client(kind: typing.Any, urls: str, token: str) -> typing.Any:
-    """One for each value of `APUS_URL` and `APUS_TOKEN`."""
+def _cached_client(kind: typing.Any, *settings: str | None) -> typing.Any:
+    """`settings` is only the cache key, so that a change of the environment takes effect."""
     return kind()
 
 
 def default_client(kind: typing.Any = Client) -> typing.Any:
-    """That of typed calls."""
+    """The client that typed calls use. `kind` is `Client` or `AsyncClient`."""
     if default_registry.nodes is not None:
-        return kind._over(default_registry.nodes)
-    return _cached_client(kind, os.environ.get("APUS_URL", ""), os.environ.get("APUS_TOKEN", ""))
+        return kind._from_transport(default_registry.nodes)
+    return _cached_client(kind, *map(os.environ.get, ("APUS_URL", "APUS_TOKEN", "APUS_TIMEOUT", "APUS_PROXY")))
 
 
-def submit_many(calls: collections.abc.Iterable[Call[R]]) -> list[TaskHandle[R]]:
-    """See `Client.submit_many`; `AsyncClient` has it, too."""
-    return typing.cast("list[TaskHandle[R]]", default_client().submit_many(calls))
+def submit_many(calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
+    """See `Client.submit_many`. On an event loop, use `AsyncClient.submit_many`."""
+    return typing.cast("list[TaskHandle[R]]", default_client().submit_many(calls, submit_timeout=submit_timeout))
 
 
 # apus/transport/streams.py
 
-async def _closing(idle: list[tuple[Address, asyncio.StreamReader, asyncio.StreamWriter]]) -> collections.abc.AsyncIterator[None]:
-    """Closes connections when their loop ends: it ends its generators then."""
+class AsyncConnection(asyncio.Protocol):
+    """A connection to one node that carries one request at a time. It closes its socket as soon as the server closes the other end."""
+
+    transport: asyncio.Transport
+
+    def __init__(self, address: Address, deadline: AttemptDeadline) -> None:
+        self.address = address
+        self.deadline = deadline
+        self.loop = asyncio.get_running_loop()
+        self.is_open = False
+        self.idle_since = 0.0
+        self.sock: socket.socket | None = None
+        self.parser = ResponseParser("POST")
+        self.response: asyncio.Future[Response] | None = None
+        #: The size of the write buffer at the last check of the deadline.
+        self.unsent_bytes = 0
+        #: Consecutive requests share a timer, which is cheaper than one for each.
+        self.timer: asyncio.TimerHandle | None = None
+        self.probe: asyncio.Task[None] | None = None
+
+    @classmethod
+    async def open(cls, address: Address, deadline: AttemptDeadline) -> AsyncConnection:
+        connection = cls(address, deadline)
+        if address.is_secure:
+            # Loading the certificate authorities for the first time must not count as silence of the node.
+            tls_context()
+            deadline.restart()
+        try:
+            timeout = deadline.remaining()
+            await asyncio.wait_for(connection._connect(), timeout)
+        except BaseException as error:
+            connection.close()
+            if isinstance(error, asyncio.TimeoutError):
+                raise TimeoutError("timed out") from None
+            raise
+        deadline.restart()
+        return connection
+
+    async def _connect(self) -> None:
+        address, proxy = self.address, self.address.proxy
+        peer = proxy or address
+        await self.loop.create_connection(lambda: self, peer.host, peer.port, ssl=tls_context() if peer.is_secure else None)
+        if proxy and address.is_secure:
+            check_tunnel(await self.request("CONNECT", tunnel_request(address), self.deadline))
+            secure = await self.loop.start_tls(self.transport, self, tls_context(), server_hostname=address.host)
+            self.transport = typing.cast(asyncio.Transport, secure)
+
+    async def request(self, method: str, request: bytes, deadline: AttemptDeadline) -> Response:
+        """Closes the connection on any exception, including cancellation."""
+        self.parser, self.deadline = ResponseParser(method), deadline
+        try:
+            if not self.is_open:
+                raise ConnectionResetError("the server closed the connection")
+            self._check_deadline_in(deadline.remaining())
+            self.response = self.loop.create_future()
+            self.transport.write(request)
+            self.unsent_bytes = len(request)
+            response = await self.response
+        except BaseException:
+            # A later request must not read the response to this one.
+            self.close()
+            raise
+        finally:
+            self.response = None
+            if self.probe:
+                self.probe.cancel()
+                self.probe = None
+        if response.is_last:
+            self.close()
+        self.idle_since = time.monotonic()
+        return response
+
+    def _check_deadline_in(self, seconds: float) -> None:
+        when = self.loop.time() + seconds
+        if self.timer and self.timer.when() <= when:
+            return
+        if self.timer:
+            self.timer.cancel()
+        self.timer = self.loop.call_at(when, self._check_deadline)
+
+    def _check_deadline(self) -> None:
+        self.timer = None
+        if not self.response or self.response.done():
+            return
+        # The event loop does not report the progress of a write. An empty buffer is no progress: the kernel may hold all of it.
+        if unsent_bytes := self.transport.get_write_buffer_size():
+            self.deadline.extend(max(0, self.unsent_bytes - unsent_bytes))
+            self.unsent_bytes = unsent_bytes
+        try:
+            self._check_deadline_in(self.deadline.remaining())
+        except TimeoutError as error:
+            if deadline := self.deadline.probe_deadline():
+                self.probe = self.loop.create_task(self._extend_if_alive(deadline))
+            else:
+                self.interrupt(error)
+
+    async def _extend_if_alive(self, deadline: AttemptDeadline) -> None:
+        with contextlib.suppress(OSError), contextlib.closing(await AsyncConnection.open(self.address, deadline)) as probe:
+            if (await probe.request("GET", liveness_request(self.address), deadline)).status == 200:
+                self.deadline.grant_extension()
+        self.deadline.extension = 0
+        self._check_deadline()
+
+    def interrupt(self, error: Exception) -> None:
+        """Makes the request in progress, if any, raise `error`."""
+        if self.response and not self.response.done():
+            self.response.set_exception(error)
+
+    def close(self) -> None:
+        was_open, self.is_open = self.is_open, False
+        if self.timer:
+            self.timer.cancel()
+            self.timer = None
+        if was_open and not self.loop.is_closed():
+            # Unlike `close`, this does not wait for a silent server to read the write buffer or to end the TLS session.
+            self.transport.abort()
+        elif was_open and self.sock:
+            self.sock.close()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = typing.cast(asyncio.Transport, transport)
+        self.is_open = True
+        self.sock = getattr(transport.get_extra_info("socket"), "_sock", None)
+        if self.sock:
+            fork_guard.sockets.add(self.sock)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.is_open = False
+        self.interrupt(error or ConnectionResetError("the server closed the connection"))
+
+    def eof_received(self) -> None:
+        self.data_received(b"")
+        self.close()
+
+    def data_received(self, data: bytes) -> None:
+        if not self.response or self.response.done():
+            return self.close()
+        self.deadline.extend(len(data))
+        try:
+            if response := self.parser.take(data):
+                self.response.set_result(response)
+        except ConnectionError as error:
+            self.interrupt(error)
+
+
+async def _close_with_loop(pool: ConnectionPool[AsyncConnection]) -> collections.abc.AsyncIterator[None]:
+    """Closes the pool when its loop shuts down or its client is dropped. A loop has no hook for either, but it finalizes generators."""
+    process = os.getpid()
     try:
         yield
     finally:
-        for _, _, writer in idle:
-            writer.close()
+        # A forked child shares its parent's selector, and must not unregister sockets from it.
+        if process == os.getpid():
+            pool.close()
 
 
-class AsyncTransport(NodeList):
-    """The same on event loops, each of which has connections of its own. No thread waits for an answer."""
+class AsyncTransport(RetryingTransport):
+    """Async requests with failover. Each event loop has its own pool of connections."""
+
+    request = RetryingTransport.request_with_retries
 
     def _reset(self) -> None:
         super()._reset()
-        self.idle: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[typing.Any, typing.Any]] = weakref.WeakKeyDictionary()
+        self.pools: dict[asyncio.AbstractEventLoop, tuple[ConnectionPool[AsyncConnection], collections.abc.AsyncIterator[None]]] = {}
 
-    async def exchange(self, address: Address, method: str, request: bytes) -> Response:
+    async def _pool(self) -> ConnectionPool[AsyncConnection]:
+        fork_guard.check()
         loop = asyncio.get_running_loop()
-        if loop not in self.idle:
-            idle: list[tuple[Address, asyncio.StreamReader, asyncio.StreamWriter]] = []
-            self.idle[loop] = idle, _closing(idle)
-            await anext(self.idle[loop][1])
-        idle = self.idle[loop][0]
-        held = next((held for held in idle if held[0] == address and not held[1].at_eof()), None)
-        if held:
-            idle.remove(held)
-            _, reader, writer = held
-        else:
-            reader, writer = await asyncio.open_connection(address.host, address.port, ssl=tls_context() if address.is_secure else None)
-            opened = getattr(writer.get_extra_info("socket"), "_sock", None)
-            if opened:
-                fork_guard.sockets.add(opened)
-        answer = None
-        try:
-            writer.write(request)
-            reading = ResponseParser(method)
-            while (answer := reading.take(await reader.read(1 << 16))) is None:
-                pass
-            return answer
-        finally:
-            if answer and not answer.is_last:
-                idle.append((address, reader, writer))
-            else:
-                writer.close()
+        if loop not in self.pools:
+            # Weak keys would not free closed loops, because connections and generators refer to their loop.
+            for other in list(self.pools):
+                if other.is_closed() and (entry := self.pools.pop(other, None)):
+                    entry[0].close()
+            pool: ConnectionPool[AsyncConnection] = ConnectionPool()
+            self.pools[loop] = pool, _close_with_loop(pool)
+            await anext(self.pools[loop][1])
+        return self.pools[loop][0]
 
     async def request_once(
         self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
-        fork_guard.check()
-        node = self.current
-        address = self.addresses[node]
+        """See `Transport.request_once`."""
+        pool, node = await self._pool(), self.current
+        address, deadline = self.addresses[node], AttemptDeadline(timeout)
         request = build_request(address, method, path, body, headers)
+        connection, response = pool.take(address), None
         try:
-            answer = await asyncio.wait_for(self.exchange(address, method, request), timeout)
-        except (OSError, asyncio.TimeoutError) as error:
-            self.fail(node)
-            raise Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from error
-        return self.read(node, answer.status, answer.retry_after, answer.body, required)
-
-    async def request(
-        self, method: str, path: str, body: typing.Any = None, *, timeout: float = 30, wait: float = 0, required: dict[str, type] | None = None,
-        headers: dict[str, str] | None = None,
-    ) -> typing.Any:
-        data = encode_body(body)
-        deadline = time.monotonic() + timeout
-        pauses = backoff_delays(deadline)
-        while True:
-            try:
-                return await self.request_once(
-                    method, path, data, max(1, min(10, deadline - time.monotonic())) + wait, required=required, headers=headers)
-            except Unavailable:
-                if (pause := next(pauses, None)) is None:
-                    raise
-            await self.sleep(pause)
+            if connection:
+                try:
+                    response = await connection.request(method, request, deadline)
+                except OSError as error:
+                    if not is_stale(error, connection.parser):
+                        raise
+            if not response or response.status == 408:
+                if connection:
+                    connection.close()
+                connection = await AsyncConnection.open(address, deadline)
+                response = await connection.request(method, request, deadline)
+            return self.read(node, response.status, response.retry_after, response.body, required)
+        except OSError as error:
+            raise self.connection_failed(node, error) from error
+        except Unavailable:
+            # Behind a load balancer, a new connection may reach another node.
+            if connection:
+                connection.close()
+            raise
+        finally:
+            if connection:
+                pool.release(connection, self.addresses[self.current])
 
     @staticmethod
     async def sleep(seconds: float) -> None:
         await asyncio.sleep(seconds)
 
+    async def close(self) -> None:
+        """Closes the idle connections of the running loop. A later request opens a new one."""
+        (await self._pool()).close()
+        # The loop closes the sockets in its next iteration, or in the one after that with TLS.
+        for _ in range(2):
+            await asyncio.sleep(0)
+
 
 # apus/async_client.py
 
-class AsyncClient(Operations):
-    """Submits tasks, and gets their results, on event loops. It has the functions of `Client`, which says more of each."""
+_AsyncClientType = typing.TypeVar("_AsyncClientType", bound="AsyncClient")
 
-    def __init__(self, *nodes: str, timeout: float = 30, token: str | None = None) -> None:
+
+class AsyncClient(Operations):
+    """The async version of `Client`, with the same methods. It can be shared between event loops."""
+
+    def __init__(self, *nodes: str, timeout: Duration | None = None, token: str | None = None) -> None:
         super().__init__(AsyncTransport(nodes, token), timeout)
 
     @classmethod
-    def _over(cls, nodes: typing.Any) -> AsyncClient:
-        made = cls.__new__(cls)
-        Operations.__init__(made, nodes)
-        return made
+    def _from_transport(cls, nodes: typing.Any) -> AsyncClient:
+        """A client that uses an existing transport."""
+        client = cls.__new__(cls)
+        Operations.__init__(client, nodes)
+        return client
 
-    async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        return str(await insert_task_async(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
+    async def aclose(self) -> None:
+        """Closes the idle connections of the running event loop. The client remains usable."""
+        await resolved(self._nodes.close())
+
+    async def __aenter__(self: _AsyncClientType) -> _AsyncClientType:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def submit_in(self, transaction: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        return str(await insert_task_async(transaction, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
-        """In a thread, since files make it wait."""
-        return await asyncio.to_thread(self._in_thread().backup, path, **options)
+        """Runs `Client.backup` in a thread, because file I/O blocks."""
+        return await asyncio.to_thread(self._blocking_client().backup, path, **options)
 
     async def restore(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
-        """In a thread, too."""
-        return await asyncio.to_thread(self._in_thread().restore, path, **options)
+        """Runs `Client.restore` in a thread."""
+        return await asyncio.to_thread(self._blocking_client().restore, path, **options)
 
-    def _in_thread(self) -> Client:
-        client = Client._over(self._nodes)
+    def _blocking_client(self) -> Client:
+        client = Client._from_transport(self._nodes)
         client.timeout = self.timeout
         return client
 
@@ -4574,7 +5202,7 @@ class _StepCall:
         assert self.store
         with self._permanent_errors():
             # As with tasks, a stray return value of a `-> None` function is no reason to fail.
-            text = to_json(None if self.serializer.forms == {"null"} else self.serializer.dump(result, self.place), "result")
+            text = to_json(None if self.serializer.json_kinds == {"null"} else self.serializer.dump(result, self.place), "result")
             result = self.serializer.load(json.loads(text), self.place)
         if len(text) > MAX_STEP_BYTES:
             raise Failure(f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",
@@ -5077,7 +5705,8 @@ class Job:
         self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
         self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
         lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
-        self.context = Context._of(self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
+        self.context = Context._from_lease(
+            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
         self.app = environment.app
         self.pid = os.getpid()
         #: The thread in which a plain function is running.
@@ -5462,130 +6091,68 @@ class Runner:
 
 # apus/transport/link.py
 
+_CONNECT_SECONDS = 10
+
+
 class Abandoned(Exception):
-    """The answer is not wanted any more."""
-
-
-class _Exchange(asyncio.Protocol):
-    """One connection, which has one question at a time."""
-
-    def __init__(self) -> None:
-        self.reader = ResponseParser("POST")
-        self.answer: asyncio.Future[Response] | None = None
-        self.is_closed = False
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = typing.cast(asyncio.Transport, transport)
-        if opened := getattr(transport.get_extra_info("socket"), "_sock", None):
-            fork_guard.sockets.add(opened)
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self.is_closed = True
-        if self.answer and not self.answer.done():
-            self.answer.set_exception(error or ConnectionResetError("it has closed the connection"))
-
-    def eof_received(self) -> None:
-        self.is_closed = True
-        self.data_received(b"")
-
-    def data_received(self, data: bytes) -> None:
-        if not self.answer or self.answer.done():
-            # Nobody has asked for that.
-            return self.transport.abort()
-        try:
-            answer = self.reader.take(data)
-        except ConnectionError as error:
-            return self.answer.set_exception(error)
-        if answer:
-            self.reader = ResponseParser("POST")
-            self.is_closed = self.is_closed or answer.is_last
-            self.answer.set_result(answer)
+    """The caller no longer wants the response."""
 
 
 class Link:
-    """One connection to the current node, for one purpose."""
+    """Sends one request at a time to the current node. After a failure, the next request goes to the next node."""
 
     def __init__(self, nodes: NodeList, headers: dict[str, str] | None = None) -> None:
         self.nodes = nodes
         self.headers = headers
-        self.exchange: _Exchange | None = None
-        self.node = -1
-        self.is_cut = False
-        #: Of the last request, which the next one often has, too.
-        self.head: tuple[Address | None, str, bytes] = None, "", b""
-        #: When the answer has to be there. One timer looks after all of them.
-        self.deadline = math.inf
-        self.timer: asyncio.TimerHandle | None = None
+        self._connection: AsyncConnection | None = None
+        self._is_abandoned = False
+        #: The address, path and encoded head of the last request, which the next request usually repeats.
+        self._head: tuple[Address | None, str, bytes] = None, "", b""
 
     def set_headers(self, headers: dict[str, str]) -> None:
-        """With each request from now on."""
-        self.headers, self.head = headers, (None, "", b"")
+        """Replaces the headers of all later requests."""
+        self.headers, self._head = headers, (None, "", b"")
 
-    def look(self) -> None:
-        loop = asyncio.get_running_loop()
-        self.timer = None
-        if loop.time() >= self.deadline and self.exchange:
-            self.exchange.transport.abort()
-        elif self.deadline < math.inf:
-            self.timer = loop.call_later(1, self.look)
-
-    def request(self, address: Address, path: str, body: bytes) -> bytes:
-        if self.head[:2] != (address, path):
-            self.head = address, path, request_head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
-        return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self.head[2], len(body), body)
+    def _encode(self, address: Address, path: str, body: bytes) -> bytes:
+        if self._head[:2] != (address, path):
+            self._head = address, path, request_head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
+        return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self._head[2], len(body), body)
 
     async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
-        """Raises `Refused` if the request is wrong, `Unavailable` if another node, or a later time, may help.
+        """Raises `Refused` if the request is wrong, and `Unavailable` if another node or a later retry may succeed.
 
-        `read` makes something of the answer. It raises a `ValueError` if that is not what a node says.
+        `read` parses the response body, and raises `ValueError` if the body cannot be from a node.
         """
         node = self.nodes.current
         address = self.nodes.addresses[node]
-        loop = asyncio.get_running_loop()
-        self.is_cut = False
+        self._is_abandoned = False
         try:
-            exchange = self.exchange
-            if exchange is None or exchange.is_closed or self.node != node:
+            connection = self._connection
+            if not connection or not connection.is_open or connection.address is not address:
                 self.close()
-                _, exchange = await asyncio.wait_for(loop.create_connection(
-                    _Exchange, address.host, address.port, ssl=tls_context() if address.is_secure else None), min(timeout, 10))
-                self.exchange, self.node = exchange, node
-            if self.is_cut:
+                connection = self._connection = await AsyncConnection.open(address, AttemptDeadline(min(timeout, _CONNECT_SECONDS)))
+            if self._is_abandoned:
                 raise Abandoned
-            if exchange.is_closed:
-                raise ConnectionResetError("it has closed the connection")
-            answer = exchange.answer = loop.create_future()
-            self.deadline = loop.time() + timeout
-            self.timer = self.timer or loop.call_later(1, self.look)
-            exchange.transport.write(self.request(address, path, body))
-            status, retry_after, text, _ = await answer
-        except (OSError, asyncio.TimeoutError) as error:
-            self.close()
-            self.nodes.fail(node)
-            raise Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}") from None
-        except BaseException:
-            # Nobody may get the answer that is still to come.
-            self.close()
-            raise
-        finally:
-            self.deadline = math.inf
+            status, retry_after, text, _ = await connection.request("POST", self._encode(address, path, body), AttemptDeadline(timeout))
+        except OSError as error:
+            raise self.nodes.connection_failed(node, error) from None
         if status < 300:
             with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
                 return read(text.decode())
         self.nodes.read(node, status, retry_after, text, None)
         self.nodes.fail(node)
-        raise Unavailable(f"{address.name} has given an answer that no node gives: {text[:200]!r}")
+        raise Unavailable(f"{address.name}: unexpected response {text[:200]!r}")
 
     def abandon(self) -> None:
-        """Whoever waits for an answer goes on at once."""
-        self.is_cut = True
-        if self.exchange and self.exchange.answer and not self.exchange.answer.done():
-            self.exchange.answer.set_exception(Abandoned())
+        """Makes the `post` in progress raise `Abandoned`: at once, or as soon as it has connected."""
+        self._is_abandoned = True
+        if self._connection:
+            self._connection.interrupt(Abandoned())
 
     def close(self) -> None:
-        if self.exchange:
-            self.exchange.transport.abort()
-            self.exchange = None
+        if self._connection:
+            self._connection.close()
+            self._connection = None
 
 
 # apus/worker/responses.py
@@ -5908,13 +6475,13 @@ class LeaseSession(abc.ABC):
     def _handle_unavailable(self, error: Unavailable) -> None:
         self.reporter.hold(-math.inf)
         self.last_error = str(error)
-        if not self.is_draining and not self.nodes.are_missed:
-            self.nodes.are_missed = True
+        if not self.is_draining and not self.nodes.is_outage_logged:
+            self.nodes.is_outage_logged = True
             log.warning("the lease request failed, retrying%s: %s", " at another node" if len(self.nodes.addresses) > 1 else "", error)
 
     def _handle_response(self, response: LeaseResponse, outcomes: list[Outcome]) -> None:
-        if self.nodes.are_missed:
-            self.nodes.are_missed = False
+        if self.nodes.is_outage_logged:
+            self.nodes.is_outage_logged = False
             log.info("connected to the cluster again")
         self.last_response_at, self.last_error = time.monotonic(), ""
         self.reporter.hold(math.inf)
@@ -6350,7 +6917,7 @@ class Worker(Registry, ProcessLocal):
             known = sorted(self.handlers.keys() | default_registry.handlers.keys())
             raise KeyError(f"no function is registered for the task type {task_type!r}; the registered types are {known}")
         definition = registry.definition(task_type)
-        attempt = Context._of(task, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
+        attempt = Context._from_lease(task, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
         result = run_attempt(definition, task, attempt, _run_on_new_loop)
         result = _run_on_new_loop(result) if inspect.isawaitable(result) else result
         if definition.chunk:
@@ -6479,18 +7046,32 @@ def work(*nodes: str, **options: typing.Any) -> None:
 
 JSON = dict[str, typing.Any]
 
-#: Steps of one request, and steps outside of groups. A workflow in parts has one more of the cluster's own.
+#: The limit on steps per request, and on ungrouped steps. The cluster adds one step to a workflow that is sent in parts.
 _MAX_STEPS = 1000
 _MAX_GROUPED_STEPS = 100_000
 _MAX_GROUPS = 32
 _MAX_PARENTS = 100
-#: Nodes take 4 MiB, and count more for a step than its JSON.
+#: Nodes accept 4 MiB, but count a step as larger than its JSON.
 _PART_BYTES = 3 << 20
 _GROUP = "group"
 #: A workflow has one key for all its steps.
 _SINGLE_TASK_OPTIONS = ("idempotency_key", "idempotency_window")
 _FOLLOW_UPS = ("on_success", "on_failure", "always")
-_WORKFLOW_OPTIONS = (*_FOLLOW_UPS, *_SINGLE_TASK_OPTIONS, "on_task_failure", "callback_url")
+_WORKFLOW_OPTIONS = (*_FOLLOW_UPS, *_SINGLE_TASK_OPTIONS, "on_task_failure", "callback_url", "submit_timeout")
+
+_UndoneResult = typing.TypeVar("_UndoneResult", contravariant=True)
+
+
+class _UndoWithResult(typing.Protocol[_UndoneResult]):
+    def call(self, result: _UndoneResult, /) -> Call[typing.Any]: ...
+
+
+class _UndoWithoutResult(typing.Protocol):
+    def call(self) -> Call[typing.Any]: ...
+
+
+#: What can undo a step whose result has type `R`.
+_Undo: typing.TypeAlias = "_UndoWithResult[R] | _UndoWithoutResult | Call[typing.Any] | Workflow | str | JSON | None"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -6505,20 +7086,21 @@ class Step(Placeholder, typing.Generic[R]):
     ref: str
     _workflow: Workflow
     _number: int
-    #: As nodes get it, but for what it waits for.
+    #: The step as it is sent, except for its ref and its dependencies.
     _body: JSON
     _definition: Definition | None
-    _promised: dict[str, typing.Any]
+    #: The arguments that are steps or signals, by parameter name.
+    _step_arguments: dict[str, typing.Any]
     #: Steps, signals, and the ids of other tasks.
     _parents: list[typing.Any]
-    #: The parameter that gets the results of the group that it waits for.
-    _joining: str | None = None
-    #: What `apus:results` has, once it is known in which part each step is.
-    _places: JSON = dataclasses.field(default_factory=dict)
+    #: The parameter that receives the results of the group that this step waits for.
+    _group_parameter: str | None = None
+    #: The value of `apus:results`. It is set once the steps are divided into parts.
+    _result_sources: JSON = dataclasses.field(default_factory=dict)
 
     @property
     def result(self) -> R:
-        """The step itself, under the type of its result: so mypy can check it as an argument."""
+        """The step itself, typed as its result, so that mypy can check it as an argument."""
         return typing.cast(R, self)
 
     def __repr__(self) -> str:
@@ -6528,37 +7110,38 @@ class Step(Placeholder, typing.Generic[R]):
     def _may_be_grouped(self) -> bool:
         return not self._body.keys() & {"group", "after_group", "compensate"}
 
-    def _written(self, part: collections.abc.Container[Step[typing.Any]]) -> JSON:
-        """Nodes put the parents of a task in this order: steps of the same request, other tasks, signals."""
+    def _to_json(self, part: collections.abc.Container[Step[typing.Any]]) -> JSON:
+        """Nodes order the parents of a task like this: steps of the same request, other tasks, signals."""
         parents = sorted(self._parents, key=lambda parent: (isinstance(parent, _Signal), parent not in part))
-        self._places = {
-            name: _GROUP if name == self._joining else [parents.index(each) for each in value] if isinstance(value, list) else parents.index(value)
-            for name, value in self._promised.items()}
+        self._result_sources = {
+            name: _GROUP if name == self._group_parameter
+            else [parents.index(each) for each in value] if isinstance(value, list) else parents.index(value)
+            for name, value in self._step_arguments.items()}
         body: JSON = {"ref": self.ref} | self._body
         if parents:
             body["depends_on"] = [
                 {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents]
-        if self._places:
-            body["payload"] = body["payload"] | {RESULTS_MEMBER: self._places}
+        if self._result_sources:
+            body["payload"] = body["payload"] | {RESULTS_MEMBER: self._result_sources}
         return body
 
-    def _mended(self, call: typing.Any) -> typing.Any:
-        """A call in its place may have the steps as arguments that it had."""
+    def _replacement(self, call: typing.Any) -> typing.Any:
+        """Prepares the call that replaces this step in a retry. It can use only the step arguments of the original call."""
         if not isinstance(call, Call) or not call.promised:
             return call
-        if not _listed(call.promised).items() <= self._promised.items():
-            raise ValueError(f"{self.ref}: a step that runs again can have only those steps as arguments that it had")
-        places = {name: self._places[name] for name in call.promised}
-        return dataclasses.replace(call, payload=call.payload | {RESULTS_MEMBER: places}, promised={})
+        if not _copy_lists(call.promised).items() <= self._step_arguments.items():
+            raise ValueError(f"{self.ref}: a retried step can take only the same steps as arguments as its original call")
+        sources = {name: self._result_sources[name] for name in call.promised}
+        return dataclasses.replace(call, payload=call.payload | {RESULTS_MEMBER: sources}, promised={})
 
 
-def _listed(promised: dict[str, typing.Any]) -> dict[str, typing.Any]:
-    """With copies of the lists, which their owner may go on filling."""
-    return {name: value if isinstance(value, Placeholder) else list(value) for name, value in promised.items()}
+def _copy_lists(arguments: dict[str, typing.Any]) -> dict[str, typing.Any]:
+    """Copies the lists of steps, because the caller may append to them later."""
+    return {name: value if isinstance(value, Placeholder) else list(value) for name, value in arguments.items()}
 
 
 class Workflow:
-    """Steps that wait for each other:
+    """A graph of steps that depend on each other:
 
         order = apus.Workflow("order", on_failure=alert.call(7))
         paid = order.add(charge.call(7), undo=refund)
@@ -6566,55 +7149,62 @@ class Workflow:
         order.add(ship.call(paid, boxes))
         order.submit().wait()
 
-    `options` are members of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls.
+    `options` are members of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls. `submit_timeout` bounds
+    all requests of `submit` together. Without it, each request has the shortest `submit_timeout` of the calls, or the client's timeout.
     """
 
     def __init__(self, name: str | None = None, **options: typing.Any) -> None:
         self._types: set[str] = set()
-        self._head = ({"name": name} if name else {}) | {
-            member: self._errand(value) if member in _FOLLOW_UPS else option_to_json(value)
-            for member, value in check_option_names(options, _WORKFLOW_OPTIONS, "apus.Workflow").items() if value is not None}
+        check_option_names(options, _WORKFLOW_OPTIONS, "apus.Workflow")
+        self._submit_timeout = shortest_submit_timeout(options.pop("submit_timeout", None))
+        self._call_timeouts: set[Duration | None] = set()
+        self._options = ({"name": name} if name else {}) | {
+            member: self._follow_up(value) if member in _FOLLOW_UPS else option_to_json(value)
+            for member, value in options.items() if value is not None}
         self._steps: dict[str, Step[typing.Any]] = {}
-        #: The lists that steps wait for as groups, by the names of these.
-        self._joined: dict[str, list[Step[typing.Any]]] = {}
-        #: Once it is submitted: its requests, encoded, so that each repeat has the same bytes.
+        #: The members of each group that a step waits for, by group name.
+        self._awaited_groups: dict[str, list[Step[typing.Any]]] = {}
+        #: The encoded requests, kept from the first `submit` so that every retry has the same bytes.
         self._parts: list[JSON] = []
 
     # Building
 
     @typing.overload
-    def add(self, task: Call[R], /, **options: typing.Any) -> Step[R]: ...
+    def add(self, task: Call[R], /, *, undo: _Undo[R] = None, **options: typing.Any) -> Step[R]: ...
     @typing.overload
-    def add(self, task: Workflow | str, payload: typing.Any = None, /, **options: typing.Any) -> Step[typing.Any]: ...
+    def add(
+        self, task: Workflow | str, payload: typing.Any = None, /, *, undo: _Undo[typing.Any] = None, **options: typing.Any,
+    ) -> Step[typing.Any]: ...
 
     def add(self, task: typing.Any, payload: typing.Any = None, /, **options: typing.Any) -> Step[typing.Any]:
         """Adds a step: a call, another workflow, or a type and a payload. `options` are the fields of a step, and:
 
-        - `after`: a step, a signal or a task that it waits for besides its arguments, or a list of them.
-        - `undo`: what undoes it if the workflow fails: a call, or a function whose first parameter gets the step's result.
+        - `after`: a step, signal or task to wait for in addition to the arguments, or a list of them.
+        - `undo`: the compensation if the workflow fails: a call, or a function whose first parameter receives the step's result.
 
-        A list of steps that is too long to be named becomes a group.
+        A list of steps that exceeds the limit on dependencies becomes a group.
         """
         if self._parts:
-            raise RuntimeError("this workflow is submitted: it takes no more steps")
+            raise RuntimeError("cannot add a step to a workflow that was already submitted")
         if "depends_on" in options:
-            raise TypeError("a step names what it waits for in `after`")
+            raise TypeError("use `after` instead of `depends_on` for the dependencies of a step")
         body, number = self._task(task, payload), len(self._steps)
         ref = options.pop("ref", None) or f"{body['task_type'].encode()[:50].decode(errors='ignore')}#{number}"
         if ref in self._steps:
-            raise ValueError(f"two steps are called {ref!r}")
+            raise ValueError(f"two steps have the ref {ref!r}")
         if undo := options.pop("undo", None):
-            body["compensate"] = self._errand(undo)
+            body["compensate"] = self._follow_up(undo)
+        self._call_timeouts.add(shortest_submit_timeout(options.get("submit_timeout")))
         after = options.pop("after", ())
         call = task if isinstance(task, Call) else None
         step: Step[typing.Any] = Step(
-            ref, self, number, body | options_to_json(options), call.definition if call else None, _listed(call.promised) if call else {}, [])
-        self._connect(step, [after] if isinstance(after, Placeholder) else as_list(after))
+            ref, self, number, body | options_to_json(options), call.definition if call else None, _copy_lists(call.promised) if call else {}, [])
+        self._set_parents(step, [after] if isinstance(after, Placeholder) else as_list(after))
         self._steps[ref] = step
         return step
 
     def approval(self, ref: str, **options: typing.Any) -> Step[typing.Any]:
-        """Adds a step that waits until somebody calls `client.complete` or `client.fail`. `expires_in` counts from its turn."""
+        """Adds a step that waits for `client.complete` or `client.fail`. `expires_in` counts from when its dependencies have ended."""
         return self.add("apus.wait", options.pop("payload", None), ref=ref, **options)
 
     @staticmethod
@@ -6625,67 +7215,70 @@ class Workflow:
     def _task(self, task: typing.Any, payload: typing.Any = None) -> JSON:
         if isinstance(task, Workflow):
             self._types |= task._types
+            self._call_timeouts |= task._call_timeouts
             return {"task_type": "apus.workflow", "payload": task.body}
         if isinstance(task, str):
             return {"task_type": task, "payload": payload}
         if not isinstance(task, Call):
-            raise TypeError(f"a step is a call such as add.call(1), a workflow, or the name of a type, got {task!r:.80}")
+            raise TypeError(f"a step must be a call such as add.call(1), a workflow, or the name of a type, got {task!r:.80}")
         self._types.add(task.definition.name)
+        self._call_timeouts.add(task.submit_timeout)
         options = {name: value for name, value in task.options.items() if name not in _SINGLE_TASK_OPTIONS}
         return {"task_type": task.definition.name, "payload": task.payload} | options
 
-    def _errand(self, task: typing.Any) -> JSON:
-        """A task that the workflow submits by itself."""
+    def _follow_up(self, task: typing.Any) -> JSON:
+        """The body of a compensation, or of a task that runs when the workflow ends."""
         if isinstance(task, dict):
             return task
         if isinstance(task, Call) and task.promised:
-            raise TypeError(f"{task.definition.name}: cannot have steps as arguments here. It may read apus.current.results()")
+            raise TypeError(f"{task.definition.name}: cannot take steps as arguments here: read apus.current.results() instead")
         if isinstance(task, (Call, Workflow, str)) or not hasattr(task, "call"):
             return self._task(task)
         call = task.call(_Signal("")) if task.definition.parameters and not task.definition.has_payload else task.call()
         # The step that it undoes is its only parent.
         return self._task(call) | ({"payload": {RESULTS_MEMBER: dict.fromkeys(call.promised, 0)}} if call.promised else {})
 
-    def _connect(self, step: Step[typing.Any], after: list[typing.Any]) -> None:
-        lists: dict[str | None, list[typing.Any]] = {name: value if isinstance(value, list) else [value] for name, value in step._promised.items()}
+    def _set_parents(self, step: Step[typing.Any], after: list[typing.Any]) -> None:
+        lists: dict[str | None, list[typing.Any]] = {
+            name: value if isinstance(value, list) else [value] for name, value in step._step_arguments.items()}
         lists[None] = option_to_json(after)
 
         def parents() -> list[typing.Any]:
             return list(dict.fromkeys(parent for each in lists.values() for parent in each))
 
-        if stranger := next((parent for parent in parents() if isinstance(parent, Step) and parent._workflow is not self), None):
-            raise ValueError(f"{step.ref}: waits for {stranger.ref}, which is a step of another workflow")
+        if foreign := next((parent for parent in parents() if isinstance(parent, Step) and parent._workflow is not self), None):
+            raise ValueError(f"{step.ref}: waits for {foreign.ref}, which is a step of another workflow")
         if "after_group" not in step._body and (len(parents()) > _MAX_PARENTS or "wait_at_most" in step._body):
-            longest = max(lists, key=lambda name: (name is None or isinstance(step._promised[name], list)) * len(lists[name]))
-            step._joining, step._body["after_group"] = longest, self._group(lists.pop(longest), step.ref)
+            longest = max(lists, key=lambda name: (name is None or isinstance(step._step_arguments[name], list)) * len(lists[name]))
+            step._group_parameter, step._body["after_group"] = longest, self._group(lists.pop(longest), step.ref)
         step._parents = parents()
         if len(step._parents) > _MAX_PARENTS:
-            raise ValueError(f"{step.ref}: waits for {len(step._parents)} tasks; it may wait for one list of any length, and {_MAX_PARENTS} others")
+            raise ValueError(f"{step.ref}: waits for {len(step._parents)} tasks; the limit is one list of any length and {_MAX_PARENTS} others")
 
     def _group(self, steps: list[typing.Any], ref: str) -> str:
-        """Returns its name."""
-        if known := next((name for name, members in self._joined.items() if members == steps), None):
+        """Puts the steps into a group, and returns its name."""
+        if known := next((name for name, members in self._awaited_groups.items() if members == steps), None):
             return known
         if not steps or not all(isinstance(step, Step) for step in steps) or any(a._number >= b._number for a, b in zip(steps, steps[1:])):
-            raise ValueError(f"{ref}: waits for a group, which takes a list of steps in the order in which they were added")
+            raise ValueError(f"{ref}: waits for a group, which must be a list of steps in the order in which they were added")
         name: str = steps[0]._body.get("group", ref)
-        if unfit := next((step for step in steps if not step._may_be_grouped and step._body.get("group") != name), None):
-            raise ValueError(f"{ref}: waits for a group, in which {unfit.ref} cannot be: it has `undo`, another group, or waits for a group")
-        if name in self._joined:
-            raise ValueError(f"{ref}: waits for some steps of the group {name!r}, and can wait only for all of them")
+        if ineligible := next((step for step in steps if not step._may_be_grouped and step._body.get("group") != name), None):
+            raise ValueError(f"{ref}: {ineligible.ref} cannot join its group: it has `undo`, is in another group, or waits for a group")
+        if name in self._awaited_groups:
+            raise ValueError(f"{ref}: waits for some steps of the group {name!r}, but must wait for all of them")
         for step in steps:
             step._body["group"] = name
-        self._joined[name] = steps
+        self._awaited_groups[name] = steps
         return name
 
     # Sending
 
     @property
     def body(self) -> JSON:
-        """As one request, for a schedule or a subscription: the payload of a task of the type `apus.workflow`."""
+        """The workflow as the payload of a task of type `apus.workflow`, for a schedule or a subscription."""
         first, *rest = self._requests()
         if rest:
-            raise ValueError(f"a workflow that is the payload of a task must fit one request: {_MAX_STEPS} steps")
+            raise ValueError(f"a workflow that is the payload of a task must fit in one request: at most {_MAX_STEPS} steps")
         return first
 
     def _requests(self) -> list[JSON]:
@@ -6694,7 +7287,7 @@ class Workflow:
             for step in steps:
                 if step._may_be_grouped:
                     step._body["group"] = "(others)"
-        self._check(collections.Counter(step._body.get("group") for step in steps))
+        self._check_limits(collections.Counter(step._body.get("group") for step in steps))
         parts: list[list[Step[typing.Any]]] = [[]]
         size = 0
         for step in steps:
@@ -6705,25 +7298,25 @@ class Workflow:
                 size = 0
             parts[-1].append(step)
             size += cost
-        requests: list[JSON] = [{"tasks": [step._written(members) for step in part]} for part, members in zip(parts, map(set, parts))]
+        requests: list[JSON] = [{"tasks": [step._to_json(members) for step in part]} for part, members in zip(parts, map(set, parts))]
         if len(requests) > 1:
             requests[0]["more"] = requests[-1]["last"] = True
-        return [self._head | requests[0], *requests[1:]]
+        return [self._options | requests[0], *requests[1:]]
 
-    def _check(self, sizes: collections.Counter[str | None]) -> None:
-        """Nodes would refuse it only at a later part, when the first steps have run."""
-        single = sizes.pop(None, 0)
-        if single + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
-            raise ValueError(f"{single} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such")
+    def _check_limits(self, sizes: collections.Counter[str | None]) -> None:
+        """Checks limits that a node would enforce only at a later part, after the first steps have run."""
+        ungrouped = sizes.pop(None, 0)
+        if ungrouped + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
+            raise ValueError(f"{ungrouped} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such steps")
         if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
             raise ValueError(f"a workflow may have {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, this one has {sizes.total()} in {len(sizes)}")
-        if name := next((name for name, members in self._joined.items() if len(members) != sizes[name]), None):
-            raise ValueError(f"a step waits for some steps of the group {name!r}, and can wait only for all of them")
+        if name := next((name for name, members in self._awaited_groups.items() if len(members) != sizes[name]), None):
+            raise ValueError(f"a step waits for some steps of the group {name!r}, but must wait for all of them")
 
     def submit(self) -> WorkflowHandle:
-        """Sends it to the nodes of `APUS_URL`, in parts if it is large. Its first steps may run before its last part is there.
+        """Submits the workflow to the nodes in `APUS_URL`, in parts if it is large. The first steps may run before the last part arrives.
 
-        If that is cut off, call it again: what the cluster has is not added twice. Another process can do so under the same `idempotency_key`.
+        If this is interrupted, call it again: no step is added twice. Another process can do so with the same `idempotency_key`.
         """
         return typing.cast(WorkflowHandle, default_client().submit_workflow(self))
 
@@ -6731,19 +7324,28 @@ class Workflow:
         return await self._send(default_client(AsyncClient))
 
     async def _send(self, client: Operations) -> WorkflowHandle:
+        total = self._total_budget()
         if not self._parts:
             first, *rest = self._requests()
             self._parts = [current_codec().write_tasks(part) for part in ({"idempotency_key": f"{uuid.uuid4()}"} | first, *rest)]
         with submission_headers(self._types, are_declared=bool(self._types)) as headers:
-            answer = await client._request("POST", "/api/workflows", self._parts[0], headers=headers, required={"id": str, "tasks": list})
-            handle = WorkflowHandle(answer["id"], _workflow=self, _ids={task["ref"]: task["id"] for task in answer["tasks"]})
-            await handle._send_rest(client, headers)
+            response = await client._request(
+                "POST", "/api/workflows", self._parts[0], timeout=(total or self._part_budget(client)).remaining(), is_idempotent=True,
+                headers=headers, required={"id": str, "tasks": list})
+            handle = WorkflowHandle(response["id"], _workflow=self, _ids={task["ref"]: task["id"] for task in response["tasks"]})
+            await handle._send_rest(client, headers, total)
         return handle
+
+    def _total_budget(self) -> TimeBudget | None:
+        return TimeBudget(self._submit_timeout) if self._submit_timeout else None
+
+    def _part_budget(self, client: Operations) -> TimeBudget:
+        return TimeBudget(shortest_submit_timeout(*self._call_timeouts) or client.timeout)
 
 
 @dataclasses.dataclass(frozen=True)
 class WorkflowHandle(TaskHandle[None]):
-    """A workflow that the cluster has. `handle[step]` is the task of a step, also by its ref."""
+    """A submitted workflow. `handle[step]` and `handle[ref]` return the handle of a step's task."""
 
     _workflow: Workflow = dataclasses.field(default_factory=Workflow, compare=False, repr=False)
     _ids: dict[str, str] = dataclasses.field(default_factory=dict, compare=False, repr=False)
@@ -6761,100 +7363,103 @@ class WorkflowHandle(TaskHandle[None]):
         return TaskHandle(self._ids[ref], known._definition if known else None)
 
     def state(self) -> JSON:
-        """As `GET /api/workflows/ID` tells it."""
-        return typing.cast(JSON, default_client().call("GET", f"/api/workflows/{self.id}"))
+        """The response to `GET /api/workflows/ID`."""
+        return typing.cast(JSON, run_blocking(default_client()._operations._request("GET", f"/api/workflows/{self.id}", is_idempotent=True)))
 
     def status(self) -> str:
         return str(self.state()["status"])
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits until it has ended or is `paused`, and returns its status then. Raises `TimeoutError` if that does not come in time."""
-        if self._workflow._steps and self._workflow._head.get("on_task_failure") != "pause":
+        """Waits until the workflow has ended or is `paused`, and returns its status. Raises `TimeoutError` after `timeout` seconds."""
+        if self._workflow._steps and self._workflow._options.get("on_task_failure") != "pause":
             return super().wait(timeout)
         deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
-        # A pause wakes nobody.
-        while (status := default_client().task(self.id, wait=max(0, min(0.5, deadline - time.monotonic())))["status"]) not in FINAL_STATUSES:
-            if (status := self.status()) == "paused":
+        client: Operations = default_client()._operations
+        # A pause does not end a long poll, so the polls are short.
+        while (status := run_blocking(client._poll(self.id, 0.5, deadline))["status"]) not in FINAL_STATUSES:
+            if (status := run_blocking(client._get_before(deadline, f"/api/workflows/{self.id}"))["status"]) == "paused":
                 break
             if time.monotonic() >= deadline:
                 raise TimeoutError(f"workflow {self.id} is still {status} after {timeout:g} s")
         return str(status)
 
     def cancel(self) -> None:
-        """Cancels the steps that wait, and undoes those that have completed."""
+        """Cancels the waiting steps, and undoes the completed steps."""
         default_client().call("DELETE", f"/api/workflows/{self.id}")
 
     def retry(self, payloads: collections.abc.Mapping[typing.Any, typing.Any] | None = None, /, **more: typing.Any) -> None:
-        """As `Client.retry`, also by steps: `order.retry({paid: charge.call(8)})`. Parts that were not sent before the failure follow."""
+        """Like `Client.retry`, but keys may be steps: `order.retry({paid: charge.call(8)})`. It also sends any parts that are missing."""
         given = {getattr(step, "ref", step): payload for step, payload in {**(payloads or {}), **more}.items()}
         steps, client = self._workflow._steps, default_client()
-        client.retry(self.id, {ref: steps[ref]._mended(payload) if ref in steps else payload for ref, payload in given.items()})
+        client.retry(self.id, {ref: steps[ref]._replacement(payload) if ref in steps else payload for ref, payload in given.items()})
         if self._workflow._parts and not self._ids.keys() >= steps.keys():
-            blocking(self._send_rest)(client, {})
+            run_blocking(self._send_rest(client._operations, {}, self._workflow._total_budget()))
 
-    async def _send_rest(self, client: Operations, headers: dict[str, str]) -> None:
+    async def _send_rest(self, client: Operations, headers: dict[str, str], total: TimeBudget | None) -> None:
         path = f"/api/workflows/{self.id}"
         for part in self._workflow._parts[1:]:
-            pauses = backoff_delays(time.monotonic() + client.timeout)
+            budget = total or self._workflow._part_budget(client)
+            pauses = backoff_delays(budget.deadline)
             while True:
                 try:
-                    answer = await client._request("POST", f"{path}/tasks", part, headers=headers, required={"tasks": list})
+                    response = await client._request(
+                        "POST", f"{path}/tasks", part, timeout=budget.remaining(), is_idempotent=True, headers=headers, required={"tasks": list})
                     break
                 except Refused as error:
                     if error.status != 409 or f"{error.problem.get('type')}".endswith("#older-member"):
                         raise Refused(error.status, error.problem | {"detail": f"a part of workflow {self.id}: {error}", "errors": []}) from None
-                    # A step has failed meanwhile, or it has ended before. Else the same part was still on its way.
-                    if (await client._request("GET", path))["status"] not in ("running", "paused"):
+                    # Either the workflow has failed or ended, or an earlier try of this part is still being processed.
+                    if (await client._request("GET", path, timeout=budget.remaining(), is_idempotent=True))["status"] not in ("running", "paused"):
                         return
                     if (pause := next(pauses, None)) is None:
                         raise
                 await client._sleep(pause)
-            self._ids.update({task["ref"]: task["id"] for task in answer["tasks"]})
+            self._ids.update({task["ref"]: task["id"] for task in response["tasks"]})
 
 
 async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> None:
     task = await client.task(id)
     id = task["id"]
 
-    def written(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
+    def encoded(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
         if isinstance(payload, Call):
             if task_type not in (None, payload.definition.name, *payload.definition.former):
                 raise TypeError(f"{ref} is of the type {task_type!r}, got a call of {payload.definition.name}")
             task_type, payload = payload.definition.name, payload.body["payload"]
         if task_type is None and type(current_codec()) is not PlainCodec:
-            raise ValueError(f"the workflow does not show the step {ref!r}, whose type the codec needs: give a call, or retry the step by its id")
+            raise ValueError(f"the codec needs the type of step {ref!r}, which the workflow does not list: pass a call, or retry the step by its id")
         return {"payload": current_codec().write(task_type or "", payload, "payload")}
 
     if task["workflow"] != task["id"]:
         if payloads.keys() - {"payload"}:
-            raise TypeError(f"{id} is no workflow: its new payload is given as payload=")
-        await client._request("POST", f"/api/tasks/{id}/retry", written(task["task_type"], payloads["payload"], id) if payloads else None)
+            raise TypeError(f"{id} is not a workflow: pass its new payload as payload=")
+        await client._request("POST", f"/api/tasks/{id}/retry", encoded(task["task_type"], payloads["payload"], id) if payloads else None)
         return
-    shown = (await client._request("GET", f"/api/workflows/{id}"))["tasks"] if payloads else []
-    types = {step["ref"]: step["task_type"] for step in shown if step["role"] == "step"}
-    steps = {ref: written(types.get(ref), payload, ref) for ref, payload in payloads.items()}
+    listed = (await client._request("GET", f"/api/workflows/{id}"))["tasks"] if payloads else []
+    types = {step["ref"]: step["task_type"] for step in listed if step["role"] == "step"}
+    steps = {ref: encoded(types.get(ref), payload, ref) for ref, payload in payloads.items()}
     await client._request("POST", f"/api/workflows/{id}/retry", {"tasks": steps})
 
 
 def fill_in_results(payload: JSON, context: Context) -> JSON:
-    """The arguments of a step, with the results of others. A list has those that have completed."""
+    """Adds the results of other steps to a step's arguments. A list contains only the results of completed steps."""
 
-    def value(place: typing.Any) -> typing.Any:
-        if isinstance(place, int):
-            return context._result(context.parents[place])
-        parents = list(context._paged()) if place == _GROUP else [context.parents[each] for each in place]
+    def value(source: typing.Any) -> typing.Any:
+        if isinstance(source, int):
+            return context._result(context.parents[source])
+        parents = list(context._paged()) if source == _GROUP else [context.parents[each] for each in source]
         numbers = [parent.get("ref", "").rpartition("#")[2] for parent in parents]
         if all(number.isdecimal() for number in numbers):
-            # Nodes go by ids, and parts may have come to nodes whose clocks differ.
+            # Nodes sort by id, which is not the order of the steps if the parts reached nodes whose clocks differ.
             parents = [parents[index] for index in sorted(range(len(parents)), key=lambda index: int(numbers[index]))]
         return [context._result(parent) for parent in parents if parent["status"] == "completed"]
 
     arguments = dict(payload)
-    places = arguments.pop(RESULTS_MEMBER)
+    sources = arguments.pop(RESULTS_MEMBER)
     try:
-        return arguments | {name: value(place) for name, place in places.items()}
+        return arguments | {name: value(source) for name, source in sources.items()}
     except (AttributeError, IndexError, TypeError):
-        raise permanent_failure(f"{RESULTS_MEMBER} does not fit the {len(context.parents)} tasks that this one waits for: {places!a:.80}") from None
+        raise permanent_failure(f"{RESULTS_MEMBER} does not fit the {len(context.parents)} tasks that this one waits for: {sources!a:.80}") from None
 
 
 # apus/gathering.py

@@ -24,7 +24,7 @@ class AsyncClient(Operations):
         super().__init__(AsyncTransport(nodes, token), timeout)
 
     @classmethod
-    def _over(cls, nodes: typing.Any) -> AsyncClient:
+    def _from_transport(cls, nodes: typing.Any) -> AsyncClient:
         """A client that uses an existing transport."""
         client = cls.__new__(cls)
         Operations.__init__(client, nodes)
@@ -40,8 +40,8 @@ class AsyncClient(Operations):
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        return str(await insert_task_async(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
+    async def submit_in(self, transaction: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        return str(await insert_task_async(transaction, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     async def backup(self, path: str | os.PathLike[str], **options: bool) -> dict[str, typing.Any]:
         """Runs `Client.backup` in a thread, because file I/O blocks."""
@@ -52,6 +52,6 @@ class AsyncClient(Operations):
         return await asyncio.to_thread(self._blocking_client().restore, path, **options)
 
     def _blocking_client(self) -> Client:
-        client = Client._over(self._nodes)
+        client = Client._from_transport(self._nodes)
         client.timeout = self.timeout
         return client

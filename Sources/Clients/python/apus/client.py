@@ -44,7 +44,7 @@ class Client:
         self._operations = Operations(Transport(nodes, token), timeout)
 
     @classmethod
-    def _over(cls, nodes: typing.Any) -> Client:
+    def _from_transport(cls, nodes: typing.Any) -> Client:
         """A client that uses an existing transport."""
         client = cls.__new__(cls)
         client._operations = Operations(nodes)
@@ -85,12 +85,12 @@ class Client:
     retry = blocking(Operations.retry)
     _ended = blocking(Operations.ended)
 
-    def submit_in(self, cursor: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
-        """Submits a task only if the cursor's transaction commits. Returns the task's idempotency key.
+    def submit_in(self, transaction: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
+        """Submits a task only if the transaction of a database session, connection or cursor commits. Returns the task's idempotency key.
 
         No node is contacted: the task waits in the table `apus_outbox` until a `Relay` sends it.
         """
-        return str(insert_task(cursor, {"task_type": task_type, "payload": payload} | options_to_json(options)))
+        return str(insert_task(transaction, {"task_type": task_type, "payload": payload} | options_to_json(options)))
 
     def backup(self, path: str | os.PathLike[str], *, only_settings: bool = False) -> dict[str, typing.Any]:
         """Writes settings, keys, tasks and workflows to a file, which is replaced atomically. Returns the counts from its last line."""
@@ -116,7 +116,7 @@ def _cached_client(kind: typing.Any, *settings: str | None) -> typing.Any:
 def default_client(kind: typing.Any = Client) -> typing.Any:
     """The client that typed calls use. `kind` is `Client` or `AsyncClient`."""
     if default_registry.nodes is not None:
-        return kind._over(default_registry.nodes)
+        return kind._from_transport(default_registry.nodes)
     return _cached_client(kind, *map(os.environ.get, ("APUS_URL", "APUS_TOKEN", "APUS_TIMEOUT", "APUS_PROXY")))
 
 

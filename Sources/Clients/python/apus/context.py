@@ -104,7 +104,7 @@ class Context:
     _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
 
     @classmethod
-    def _of(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
+    def _from_lease(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
         """`task` is as in the response of `POST /api/leases`."""
         return cls(
             id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
@@ -220,7 +220,7 @@ class Context:
             if outcome and outcome["status"] != "completed":
                 raise TaskFailed(outcome)
             value = self._result(outcome) if outcome else None
-            values.append(target._back(value) if outcome and isinstance(target, TaskHandle) else value)
+            values.append(target._load_result(value) if outcome and isinstance(target, TaskHandle) else value)
         return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskHandle)) else values
 
     def again(self, items: collections.abc.Iterable[typing.Any]) -> None:

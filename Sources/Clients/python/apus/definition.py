@@ -249,7 +249,7 @@ class Definition:
 
     def _write_result(self, result: typing.Any) -> typing.Any:
         # A stray return value of a function that is annotated `-> None` is no reason to fail work that has succeeded.
-        if self.result.forms == {"null"}:
+        if self.result.json_kinds == {"null"}:
             return None
         try:
             return current_codec().write(self.name, self.result.dump(result, "result"), "result")

@@ -64,7 +64,7 @@ class Serializer:
     #: The type's name in error messages.
     name: str
     #: The kinds of JSON value that can stand for the type: values of `JSON_KINDS`.
-    forms: frozenset[str]
+    json_kinds: frozenset[str]
     accepts: collections.abc.Callable[[typing.Any], bool] = lambda _: True
     write: Converter = _identity
     read: Converter = _identity
@@ -85,11 +85,11 @@ class Serializer:
         return self.read(data, path)
 
     def can_load(self, data: typing.Any) -> bool:
-        return JSON_KINDS.get(type(data)) in self.forms
+        return JSON_KINDS.get(type(data)) in self.json_kinds
 
     def is_ambiguous_with(self, other: Serializer) -> bool:
         """Whether the same JSON can stand for different values of the two types."""
-        if self.is_verbatim and other.is_verbatim or not self.forms & other.forms:
+        if self.is_verbatim and other.is_verbatim or not self.json_kinds & other.json_kinds:
             return False
         return self.field_names is None or other.field_names is None or self.field_names == other.field_names
 
@@ -147,7 +147,7 @@ _UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, i
 
 def _scalar(
     kind: type, encode: collections.abc.Callable[[typing.Any], typing.Any], decode: collections.abc.Callable[[typing.Any], typing.Any],
-    forms: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
+    json_kinds: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
 ) -> Serializer:
     """For a type that is sent as one string or number."""
     # A datetime is an instance of date, but would lose its time.
@@ -165,7 +165,7 @@ def _scalar(
     def write(value: typing.Any, path: str) -> typing.Any:
         return encode(value) if is_lossless and type(value) is exact_type else _verified(read, value, encode(value), path)
 
-    return Serializer(name, frozenset(forms), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
+    return Serializer(name, frozenset(json_kinds), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
 
 
 def _format_datetime(value: datetime.datetime) -> str:
@@ -327,8 +327,8 @@ class SerializerFactory:
 
     def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
-        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.forms == {"string"}
-        if not has_string_keys and keys.forms & {"string", "array", "object"}:
+        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.json_kinds == {"string"}
+        if not has_string_keys and keys.json_kinds & {"string", "array", "object"}:
             raise TypeError(f"{path}: {keys.name} cannot be the key of a JSON object: use one scalar type, or a list of pairs")
 
         def write(value: typing.Any, path: str) -> dict[typing.Any, typing.Any]:
@@ -400,7 +400,7 @@ def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
         return _verified(read, value, data, path, is_result) if needs_round_trip or data is None and value is not None else data
 
     return (_ModelSerializer if has_model else Serializer)(
-        name, frozenset().union(*(member.forms for member in members)),
+        name, frozenset().union(*(member.json_kinds for member in members)),
         lambda value: any(member.accepts(value) for member in members), write, read)
 
 

@@ -159,7 +159,7 @@ class _StepCall:
         assert self.store
         with self._permanent_errors():
             # As with tasks, a stray return value of a `-> None` function is no reason to fail.
-            text = to_json(None if self.serializer.forms == {"null"} else self.serializer.dump(result, self.place), "result")
+            text = to_json(None if self.serializer.json_kinds == {"null"} else self.serializer.dump(result, self.place), "result")
             result = self.serializer.load(json.loads(text), self.place)
         if len(text) > MAX_STEP_BYTES:
             raise Failure(f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",

@@ -45,15 +45,15 @@ class TaskHandle(TaskReference, typing.Generic[R]):
         """Waits for the function's return value. See `Client.result` for `timeout` and the exceptions."""
         from apus.client import default_client
 
-        return self._back(default_client().result(self.id, timeout))
+        return self._load_result(default_client().result(self.id, timeout))
 
     async def aresult(self, timeout: float | None = 60) -> R:
         from apus.async_client import AsyncClient
         from apus.client import default_client
 
-        return self._back(await default_client(AsyncClient).result(self.id, timeout))
+        return self._load_result(await default_client(AsyncClient).result(self.id, timeout))
 
-    def _back(self, result: typing.Any) -> R:
+    def _load_result(self, result: typing.Any) -> R:
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
@@ -113,12 +113,12 @@ class Task(typing.Generic[P, C, S, R]):
 
         return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*args, **kwargs)))
 
-    def submit_in(self, cursor: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
-        """Submits a call only if the cursor's transaction commits. See `Client.submit_in`."""
-        return str(insert_task(cursor, self.call(*args, **kwargs).body))
+    def submit_in(self, transaction: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
+        """Submits a call only if the database transaction commits. See `Client.submit_in`."""
+        return str(insert_task(transaction, self.call(*args, **kwargs).body))
 
-    async def asubmit_in(self, cursor: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
-        return str(await insert_task_async(cursor, self.call(*args, **kwargs).body))
+    async def asubmit_in(self, transaction: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
+        return str(await insert_task_async(transaction, self.call(*args, **kwargs).body))
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, C, S, R]:
         """Returns a copy whose submissions also have these options."""

@@ -224,7 +224,7 @@ class Runner:
 
     def _context(self, leased: JSON, task: Task | None) -> apus.Context:
         stop = _StopEvent(leased["timeout"])
-        stop.context = apus.Context._of(
+        stop.context = apus.Context._from_lease(
             leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000)
         return stop.context
 

@@ -62,7 +62,6 @@ class Connection:
         self.address = address
         self.sock: socket.socket | None = None
         self.idle_since = 0.0
-        self.is_cut = False
 
     @property
     def is_open(self) -> bool:
@@ -115,8 +114,6 @@ class Connection:
                     fork_guard.sockets.add(sock)
                 # An unreachable address must leave time for the others.
                 sock.settimeout(deadline.remaining() / (len(candidates) - index))
-                if self.is_cut:
-                    raise ConnectionAbortedError("the request was abandoned")
                 sock.connect(socket_address)
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 return sock
@@ -157,14 +154,6 @@ class Connection:
     # Closing a client is optional, so dropping one must not cause a `ResourceWarning`.
     __del__ = close
 
-    def cut(self) -> None:
-        """Interrupts the request in progress. Safe to call from any thread, and from signal handlers."""
-        self.is_cut = True
-        if sock := self.sock:
-            with contextlib.suppress(OSError):
-                # `SSLSocket.shutdown` would discard the TLS state while another thread still reads.
-                socket.socket.shutdown(sock, socket.SHUT_RDWR)
-
 
 class Transport(RetryingTransport):
     """Blocking requests with failover. All threads share one pool of connections."""
@@ -172,28 +161,16 @@ class Transport(RetryingTransport):
     def _reset(self) -> None:
         super()._reset()
         self.pool: ConnectionPool[Connection] = ConnectionPool()
-        self.reserved = threading.local()
-
-    def connection(self, timeout: float) -> Connection:
-        """Reserves the connection for this thread's next request, so that another thread can `cut` it."""
-        connection = self.reserved.connection = self._take(self.addresses[self.current])
-        return connection
-
-    def _take(self, address: Address) -> Connection:
-        fork_guard.check()
-        reserved: Connection | None = vars(self.reserved).pop("connection", None)
-        if reserved and reserved.address is address:
-            return reserved
-        return self.pool.take(address) or Connection(address)
 
     def request_once(
         self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """Sends a request to the current node. See `AttemptDeadline` for `timeout`, and `read` for the exceptions."""
+        fork_guard.check()
         node = self.current
         request = build_request(self.addresses[node], method, path, body, headers)
-        connection = self._take(self.addresses[node])
+        connection = self.pool.take(self.addresses[node]) or Connection(self.addresses[node])
         try:
             response = connection.request(method, request, AttemptDeadline(timeout))
             return self.read(node, response.status, response.retry_after, response.body, required)
@@ -204,8 +181,6 @@ class Transport(RetryingTransport):
             connection.close()
             raise
         finally:
-            if connection.is_cut:
-                connection.close()
             self.pool.release(connection, self.addresses[self.current])
 
     def request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:

@@ -46,7 +46,7 @@ class NodeList(ProcessLocal):
             raise ValueError("the token (APUS_TOKEN) is invalid: expected one word that begins with apus_, as `apus token add` prints it")
         self.addresses = [with_proxy(Address.of(url, token)) for url in urls]
         #: Whether an outage has been logged, so that the pollers that share this list log it only once.
-        self.are_missed = False
+        self.is_outage_logged = False
         super().__init__()
 
     def _reset(self) -> None:

@@ -20,7 +20,10 @@ def check_timeout(value: object, name: str, *, allow_zero: bool = False) -> floa
     seconds = value.total_seconds() if isinstance(value, datetime.timedelta) else value
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"{name} must be a number of seconds or a timedelta, such as 2.5, got {value!r:.80}")
-    if not (seconds > 0 or allow_zero and seconds == 0):
+    if allow_zero and seconds <= 0:
+        # Callers pass the time left until their own deadline, which may have passed.
+        return 0
+    if not seconds > 0:
         raise ValueError(f"{name} must be a positive number of seconds, such as 2.5, got {value!r:.80}")
     return seconds
 

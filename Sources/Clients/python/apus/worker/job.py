@@ -53,7 +53,8 @@ class Job:
         self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
         self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
         lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
-        self.context = Context._of(self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
+        self.context = Context._from_lease(
+            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
         self.app = environment.app
         self.pid = os.getpid()
         #: The thread in which a plain function is running.

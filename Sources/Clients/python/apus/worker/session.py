@@ -191,13 +191,13 @@ class LeaseSession(abc.ABC):
     def _handle_unavailable(self, error: Unavailable) -> None:
         self.reporter.hold(-math.inf)
         self.last_error = str(error)
-        if not self.is_draining and not self.nodes.are_missed:
-            self.nodes.are_missed = True
+        if not self.is_draining and not self.nodes.is_outage_logged:
+            self.nodes.is_outage_logged = True
             log.warning("the lease request failed, retrying%s: %s", " at another node" if len(self.nodes.addresses) > 1 else "", error)
 
     def _handle_response(self, response: LeaseResponse, outcomes: list[Outcome]) -> None:
-        if self.nodes.are_missed:
-            self.nodes.are_missed = False
+        if self.nodes.is_outage_logged:
+            self.nodes.is_outage_logged = False
             log.info("connected to the cluster again")
         self.last_response_at, self.last_error = time.monotonic(), ""
         self.reporter.hold(math.inf)

@@ -118,7 +118,7 @@ class Worker(Registry, ProcessLocal):
             known = sorted(self.handlers.keys() | default_registry.handlers.keys())
             raise KeyError(f"no function is registered for the task type {task_type!r}; the registered types are {known}")
         definition = registry.definition(task_type)
-        attempt = Context._of(task, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
+        attempt = Context._from_lease(task, _client=self._client, _is_stopping=lambda: self._stop_at is not None)
         result = run_attempt(definition, task, attempt, _run_on_new_loop)
         result = _run_on_new_loop(result) if inspect.isawaitable(result) else result
         if definition.chunk:
