@@ -3174,9 +3174,12 @@ class Hooks:
         self.all.append((is_async, made))
         return hook
 
-    @contextlib.contextmanager
-    def enter(self) -> collections.abc.Iterator[None]:
+    def enter(self) -> contextlib.AbstractContextManager[None]:
         """Enters the hooks that are not `async`."""
+        return self._enter() if self.all else contextlib.nullcontext()
+
+    @contextlib.contextmanager
+    def _enter(self) -> collections.abc.Iterator[None]:
         with contextlib.ExitStack() as stack:
             for is_async, hook in self.all:
                 if not is_async:
@@ -5370,7 +5373,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     current_codec().decode_context(context)
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
-    with attempt_scope(context), definition.around.enter(), _capturing_variables():
+    with attempt_scope(context), definition.around.enter(), _CaptureVariables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
         if not inspect.isawaitable(result):
@@ -5382,7 +5385,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
 async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
     with attempt_scope(context):
         async with definition.around.enter_async():
-            with _capturing_variables():
+            with _CaptureVariables():
                 arguments, named, write_result = definition.prepare(payload, context)
                 return write_result(await definition.function(*arguments, **named))
 
@@ -5397,13 +5400,15 @@ async def _in_attempt_scope(pending: collections.abc.Awaitable[typing.Any], cont
         return await pending
 
 
-@contextlib.contextmanager
-def _capturing_variables() -> collections.abc.Iterator[None]:
-    try:
-        yield
-    except BaseException:
-        failure_variables.set(contextvars.copy_context())
-        raise
+class _CaptureVariables:
+    """Sets `failure_variables` if its block raises."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind:
+            failure_variables.set(contextvars.copy_context())
 
 
 def isolate_shared_variables() -> contextlib.AbstractContextManager[typing.Any]:

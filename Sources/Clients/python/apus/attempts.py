@@ -30,7 +30,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     current_codec().decode_context(context)
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
-    with attempt_scope(context), definition.around.enter(), _capturing_variables():
+    with attempt_scope(context), definition.around.enter(), _CaptureVariables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
         if not inspect.isawaitable(result):
@@ -42,7 +42,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
 async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
     with attempt_scope(context):
         async with definition.around.enter_async():
-            with _capturing_variables():
+            with _CaptureVariables():
                 arguments, named, write_result = definition.prepare(payload, context)
                 return write_result(await definition.function(*arguments, **named))
 
@@ -57,13 +57,15 @@ async def _in_attempt_scope(pending: collections.abc.Awaitable[typing.Any], cont
         return await pending
 
 
-@contextlib.contextmanager
-def _capturing_variables() -> collections.abc.Iterator[None]:
-    try:
-        yield
-    except BaseException:
-        failure_variables.set(contextvars.copy_context())
-        raise
+class _CaptureVariables:
+    """Sets `failure_variables` if its block raises."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind:
+            failure_variables.set(contextvars.copy_context())
 
 
 def isolate_shared_variables() -> contextlib.AbstractContextManager[typing.Any]:

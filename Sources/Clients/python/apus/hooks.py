@@ -25,9 +25,12 @@ class Hooks:
         self.all.append((is_async, made))
         return hook
 
-    @contextlib.contextmanager
-    def enter(self) -> collections.abc.Iterator[None]:
+    def enter(self) -> contextlib.AbstractContextManager[None]:
         """Enters the hooks that are not `async`."""
+        return self._enter() if self.all else contextlib.nullcontext()
+
+    @contextlib.contextmanager
+    def _enter(self) -> collections.abc.Iterator[None]:
         with contextlib.ExitStack() as stack:
             for is_async, hook in self.all:
                 if not is_async:
