@@ -32,6 +32,16 @@ import Testing
         #expect(api.service.update { $0.settled } == [.completed(Array("[1.50]".utf8))])
     }
 
+    @Test func aLeaseStaysHeldWhileItsOutcomeCannotBeRecorded() async throws {
+        let body = """
+            {"worker": "w", "task_types": ["a"], "holding": [], "outcomes": [{"lease": "\(Samples.lease)", "result": 1}]}
+            """
+        _ = try await api(.post, "/api/leases", body: body)
+        api.service.update { $0.leaseVerdict = .unavailable("the owner is unreachable") }
+        _ = try await api(.post, "/api/leases", body: body)
+        #expect(api.service.update { $0.leaseRequests.map(\.holding) } == [[], [Samples.lease]])
+    }
+
     @Test func aWorkerSaysWhatItIsInAHeader() async throws {
         func card(_ header: String) async throws -> WorkerCard? {
             let answer = try await api(

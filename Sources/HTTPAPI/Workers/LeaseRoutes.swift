@@ -123,6 +123,12 @@ extension API {
             settled.tasks = []
         }
         let verdicts = documents(settled.verdicts, on: outcomes)
+        // The worker will send these outcomes again, so their tasks must not go to another worker meanwhile.
+        for (outcome, verdict) in zip(outcomes, settled.verdicts) {
+            if case .unavailable = verdict, wish.holding?.contains(outcome.lease) == false {
+                wish.holding?.append(outcome.lease)
+            }
+        }
         if wish.wait > quietTime {
             request.mayBegin(with: json(LeasesDocument([], stopped: [], verdicts: verdicts)))
         }
