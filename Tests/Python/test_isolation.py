@@ -88,7 +88,7 @@ def test_except_exception_does_not_swallow_the_interrupt(serve, node):  # noqa: 
             try:
                 for row in range(10_000):
                     try:
-                        print("row after the stop" if apus.current.stopped else "row", flush=True)
+                        print("working after the stop" if apus.current.stopped else "working", flush=True)
                         time.sleep(0.05)
                     except Exception:
                         pass
@@ -97,7 +97,7 @@ def test_except_exception_does_not_swallow_the_interrupt(serve, node):  # noqa: 
                 raise
         """)
     id = node.submit("rows", {})
-    worker.says("row")
+    worker.says("working")
     node.ask("DELETE", f"/api/tasks/{id}")
     worker.says("caught: cancelled")
     assert "after the stop" not in worker.output

@@ -54,8 +54,11 @@ class _StoppedException(Stopped, Exception):
 _StoppedException.__module__, _StoppedException.__name__, _StoppedException.__qualname__ = "apus", "Stopped", "Stopped"
 
 
-class Interrupted(Stopped):
-    """Raised once, by a signal, at whatever line the function is running. `except Exception` must not swallow it."""
+class Interrupted(Stopped, KeyboardInterrupt):
+    """Raised once, by a signal, at whatever line the function is running. `except Exception` must not swallow it.
+
+    Libraries know how to clean up after a `KeyboardInterrupt`: psycopg cancels its query, and asyncio ends its loop.
+    """
 
 
 class Refused(Exception):

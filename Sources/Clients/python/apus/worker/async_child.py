@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 import typing
 
 from apus.progress import ProgressSender
@@ -10,6 +11,7 @@ from apus.registry import default_registry
 from apus.transport.blocking import Transport
 from apus.worker import frames
 from apus.worker.child_base import Child
+from apus.worker.exiting import exit_now
 from apus.worker.job import Job
 from apus.worker.outcomes import Outcome
 from apus.worker.runner import Runner
@@ -48,3 +50,6 @@ class AsyncChild(Child):
 
     def _publish_loop_state(self, is_blocked: bool) -> None:
         self.page.is_blocked = is_blocked
+        if not self.runner.closed.is_set() and any(loop.has_ended for loop in self.runner.loops.loops):
+            # The loop has logged why, and the supervisor starts another process.
+            exit_now(1, atexit_deadline=time.monotonic() + EXIT_SECONDS)

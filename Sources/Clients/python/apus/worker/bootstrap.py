@@ -10,20 +10,23 @@ import os
 import signal
 import socket
 import sys
+import time
 import traceback
 import typing
 import zlib
 
 from apus import modules
-from apus.logs import default_logging
+from apus.logs import default_logging, log
 from apus.registry import default_registry
 from apus.worker import frames
 from apus.worker.async_child import AsyncChild
 from apus.worker.child import SyncChild
 from apus.worker.claims import Claims
+from apus.worker.exiting import exit_now
 from apus.worker.settings import ASYNC, SYNC, TEMPLATE, Application, Settings, TaskGroup
 from apus.worker.shared_page import SharedPage
 from apus.worker.startup import describe_skipped_hooks, scheduled_types
+from apus.worker.timing import EXIT_SECONDS
 
 #: For `prctl`: a signal reports the death of the parent.
 _PR_SET_PDEATHSIG = 1
@@ -46,8 +49,15 @@ def main(role: str, channel_descriptor: int, page: int, claims: int, supervisor_
             child = (SyncChild if role == SYNC else AsyncChild)(channel, SharedPage(page), Claims(claims), settings, supervisor_pid)
             signal.signal(signal.SIGTERM, child.handle_signal)
             _get_signal_when_parent_dies()
-            stack.enter_context(default_registry._lifespan.enter())
-            child.prepare(stack)
+            try:
+                stack.enter_context(default_registry._lifespan.enter())
+                child.prepare(stack)
+            except Exception:  # noqa: BLE001  The supervisor starts another process.
+                log.exception("a lifespan hook has failed")
+                with contextlib.suppress(Exception):
+                    stack.close()
+                # A normal exit would wait for the threads that the hook has started.
+                exit_now(1, atexit_deadline=time.monotonic() + EXIT_SECONDS)
         channel.send(frames.READY, str(os.getpid()).encode())
         child.serve()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import traceback
 import typing
 
 from apus.encoding import one_line
@@ -39,5 +40,8 @@ class FailedAttempt(typing.NamedTuple):
         # Not passed as `extra`, which cannot replace the `apus_task` of the record factory.
         vars(record).update(apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number,
                             apus_error_type=self.reason.partition(":")[0])
-        with reporting_to_sentry(record):
-            log.handle(record)
+        try:
+            with reporting_to_sentry(record):
+                log.handle(record)
+        except Exception:  # noqa: BLE001  A faulty log handler must not cost the attempt its outcome.
+            traceback.print_exc()

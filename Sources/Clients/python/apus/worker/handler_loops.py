@@ -29,6 +29,8 @@ class HandlerLoop(threading.Thread):
         #: What each call starts with: the worker's context variables, and those that the hooks set.
         self.variables = variables
         self.is_blocked = False
+        #: A failing hook, or `sys.exit` in a background task, ends the loop early.
+        self.has_ended = False
         self.silent_ticks = 0
         #: Also keeps them alive, since the loop references its tasks only weakly.
         self.tasks: set[asyncio.Task[None]] = set()
@@ -45,6 +47,8 @@ class HandlerLoop(threading.Thread):
         except BaseException as error:  # noqa: BLE001  The constructor raises it.
             self.startup.put(error)
             log.exception("the event loop for async tasks has failed")
+        finally:
+            self.has_ended = True
 
     async def _serve(self) -> None:
         self.closing = asyncio.Event()
@@ -56,6 +60,10 @@ class HandlerLoop(threading.Thread):
                 # Their `finally` blocks may need what the hooks are about to close.
                 await asyncio.wait(self.tasks, timeout=EXIT_SECONDS / 8)
 
+    @property
+    def is_usable(self) -> bool:
+        return not self.has_ended and not self.is_blocked
+
     def call_soon(self, callback: collections.abc.Callable[[], object], variables: contextvars.Context | None = None) -> None:
         """From any thread. Does nothing if the loop is closed."""
         with contextlib.suppress(RuntimeError):
@@ -63,6 +71,8 @@ class HandlerLoop(threading.Thread):
 
     def tick(self) -> None:
         """Pings the loop. If it does not respond in time, logs the function that blocks it."""
+        if self.has_ended:
+            return
         self.silent_ticks += 1
         if self.silent_ticks == 1:
             self.call_soon(self._respond)
@@ -137,18 +147,18 @@ class HandlerLoops:
         self.loops: list[HandlerLoop] = []
 
     def current(self) -> HandlerLoop:
-        """Prefers a loop that is not blocked. Only the first call waits for a loop to start."""
+        """Prefers a usable loop. Only the first call waits for a loop to start."""
         if not self.loops:
-            return self.unblocked()
-        return next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), self.loops[-1])
+            return self.usable()
+        return next((loop for loop in self.loops if loop.is_usable), self.loops[-1])
 
-    def unblocked(self) -> HandlerLoop:
-        """Starts another loop if all are blocked."""
+    def usable(self) -> HandlerLoop:
+        """Starts another loop if all are blocked or have ended."""
         with self.lock:
-            found = next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), None)
+            found = next((loop for loop in self.loops if loop.is_usable), None)
             if not found:
                 found = HandlerLoop(self.lifespan, self.variables)
-                self.loops.append(found)
+                self.loops = [*(loop for loop in self.loops if not loop.has_ended), found]
             return found
 
     def wait(self, pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
@@ -156,7 +166,8 @@ class HandlerLoops:
         return self.wait_for(LoopCall(lambda: pending, "a handler", contextvars.copy_context()))
 
     def wait_for(self, call: LoopCall) -> typing.Any:
-        call.offer(self.current())
+        loop = self.current()
+        call.offer(self.usable() if loop.has_ended else loop)
         try:
             return call.result.result()
         finally:

@@ -60,8 +60,19 @@ class ProcessSession(LeaseSession):
 
     def start_missing_processes(self) -> None:
         if self.is_active and (self.waiting or not self.is_draining):
-            for _ in range(self.missing_processes()):
-                self.processes.add(self.table.start(self.role, self))
+            try:
+                for _ in range(self.missing_processes()):
+                    self.processes.add(self.table.start(self.role, self))
+            except OSError as error:
+                self._handle_failed_start(f"{error}")
+
+    def _handle_failed_start(self, reason: str) -> None:
+        log.error("a process could not start, retrying in 1 s: %s", reason)
+        asyncio.get_running_loop().call_later(1, self.start_missing_processes)
+        if not any(process.is_ready and not process.is_retiring for process in self.processes):
+            # Another worker can run them meanwhile.
+            for attempt in list(self.waiting):
+                self.stop(attempt, "shutdown")
 
     def deactivate(self) -> None:
         """Retires all processes, and releases the attempts that were waiting for one."""
@@ -116,8 +127,7 @@ class ProcessSession(LeaseSession):
         if process.is_ready or process.is_retiring:
             self.start_missing_processes()
         else:
-            log.error("a process exited before it took a task: %s", reason)
-            asyncio.get_running_loop().call_later(1, self.start_missing_processes)
+            self._handle_failed_start(reason)
 
     async def _finish_orphan(self, attempt: Attempt, reason: str) -> None:
         """For an attempt whose process has died. `reason` is empty if the supervisor killed it."""
@@ -220,8 +230,8 @@ class SyncSession(ProcessSession):
         """Very short tasks share a process, because waking another one takes longer than running them."""
         seconds = 0.0
         for count, attempt in enumerate(attempts):
-            # An attempt with a job number was taken back from a batch that turned out to be slow.
-            seconds += 1 if attempt.job_number else self._durations.get(attempt.task["task_type"], 1)
+            # `rebalance` takes a slow batch apart only right after its response, and an attempt with a job number comes from such a batch.
+            seconds += 1 if attempt.job_number or attempt.lease not in self._newest else self._durations.get(attempt.task["task_type"], 1)
             if seconds >= LINGER_SECONDS / 2:
                 return max(1, count)
         return len(attempts)

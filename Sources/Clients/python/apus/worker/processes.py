@@ -9,6 +9,7 @@ import dataclasses
 import json
 import math
 import os
+import resource  # noqa: F401  `os.wait4` would import it after reaping a child, and lose that child if no descriptor is free.
 import signal
 import socket
 import subprocess
@@ -81,11 +82,9 @@ class Process:
             file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)], setpgroup=0)
         os.set_inheritable(self.claims.reader, False)
         self.table.by_pid[self.pid] = self
-        self._close_child_descriptors()
 
     def fork_from(self, template: Process) -> None:
         socket.send_fds(template.channel.socket, [self.role.encode()], self._child_descriptors())
-        self._close_child_descriptors()
 
     def signal(self, number: int, *, to_group: bool = False) -> None:
         if self.table.by_pid.get(self.pid) is self:
@@ -101,7 +100,7 @@ class Process:
     def _child_descriptors(self) -> list[int]:
         return [self._child_end.fileno(), self._page_descriptor, self.claims.reader]
 
-    def _close_child_descriptors(self) -> None:
+    def close_child_descriptors(self) -> None:
         self._child_end.close()
         os.close(self._page_descriptor)
 
@@ -120,7 +119,7 @@ class Process:
         if not self.pid:
             # The template has died or could not fork, or the fork failed in a lifespan hook.
             self.table.all.discard(self)
-            self.listener.handle_exit(self, "it could not start")
+            self.listener.handle_exit(self, "it exited before it was ready")
             self.claims.close()
 
 
@@ -147,12 +146,19 @@ class ProcessTable:
 
     def start(self, role: str, listener: ProcessListener) -> Process:
         process = Process(role, self, listener)
+        try:
+            if self.template and self.template.channel.is_open and role != TEMPLATE:
+                process.fork_from(self.template)
+            else:
+                process.spawn(self.settings)
+        except OSError:
+            process.channel.close()
+            process.claims.close()
+            raise
+        finally:
+            process.close_child_descriptors()
         self.all.add(process)
         self.started_count += role != TEMPLATE
-        if self.template and self.template.channel.is_open and role != TEMPLATE:
-            process.fork_from(self.template)
-        else:
-            process.spawn(self.settings)
         return process
 
     async def wait_until_empty(self) -> None:

@@ -21,7 +21,7 @@ from apus.worker.tracebacks import format_thread_stack
 class Runner:
     """Create it inside the plain lifespan hooks: each job starts with a copy of the context variables of that moment.
 
-    `replaces_blocked_loop`: calls that wait behind a blocking function move to a new loop, which enters the `async` lifespan hooks again.
+    `replaces_blocked_loop`: calls that wait for a blocked or failed loop move to a new loop, which enters the `async` lifespan hooks again.
     `on_tick` is called periodically with whether a loop is blocked.
     """
 
@@ -95,7 +95,7 @@ class Runner:
             if self.on_tick:
                 self.on_tick(self.has_blocked_loop)
             for call in list(self.calls.values()) if self.replaces_blocked_loop else ():
-                if not call.claim.locked() and call.offered_to and call.offered_to.is_blocked:
+                if not call.claim.locked() and call.offered_to and not call.offered_to.is_usable:
                     # A loop that fails to start has logged why. The call stays where it is.
                     with contextlib.suppress(Exception):
-                        call.offer(self.loops.unblocked())
+                        call.offer(self.loops.usable())

@@ -78,6 +78,9 @@ class LeaseSession(abc.ABC):
     All methods run on one event loop.
     """
 
+    #: Whether a drain also waits for functions whose result no longer counts.
+    waits_for_lost_attempts = True
+
     def __init__(self, config: SessionConfig, nodes: NodeList) -> None:
         self.config = config
         self.nodes = nodes
@@ -96,6 +99,7 @@ class LeaseSession(abc.ABC):
         #: The leases of the last response that have not finished.
         self._newest: set[str] = set()
         self._wakeup = asyncio.Event()
+        #: The waiting request cannot be granted a task, so abandoning it loses none.
         self._is_polling_without_capacity = False
         self._chunk_timer: asyncio.TimerHandle | None = None
         self._chunk_due = math.inf
@@ -136,9 +140,9 @@ class LeaseSession(abc.ABC):
 
     async def _poll(self) -> None:
         backoff = Backoff()
-        while not self.reporter.is_closed and (self.attempts or not self.is_draining):
+        while not self.reporter.is_closed and not self._is_drained:
             await self._linger()
-            if not (self.capacity > 0 or self.attempts or self.reporter.leases):
+            if not (self.capacity > 0 or self._held_leases()):
                 # A request for no tasks without any lease would deregister the worker.
                 await self._sleep(1)
             elif await self._request_leases():
@@ -152,12 +156,12 @@ class LeaseSession(abc.ABC):
         outcomes = self.reporter.take_batch()
         capacity = 0 if self.is_draining else max(0, self.capacity)
         wait = 0 if self.last_response_at < 0 else 1 if outcomes or self.is_draining else 20 if capacity else 5
-        holding = [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
+        holding = self._held_leases()
         body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
         self.reporter.hold(time.monotonic())
-        self._is_polling_without_capacity = not capacity and not self.is_draining
+        self._is_polling_without_capacity = not capacity and not self.is_draining and not self.reporter.leases
         try:
             response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
         except Refused as error:
@@ -176,6 +180,13 @@ class LeaseSession(abc.ABC):
             self._is_polling_without_capacity = False
         self._handle_response(response, outcomes)
         return True
+
+    @property
+    def _is_drained(self) -> bool:
+        return self.is_draining and all(attempt.is_lost and not self.waits_for_lost_attempts for attempt in self.attempts.values())
+
+    def _held_leases(self) -> list[str]:
+        return [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
 
     def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
         config = self.config
@@ -253,7 +264,7 @@ class LeaseSession(abc.ABC):
         self.dispatch()
         if self._is_polling_without_capacity and self.capacity > 0:
             self.link.abandon()
-        elif not self.attempts and not self.last_error:
+        elif not self._newest and not self.last_error:
             self._wakeup.set()
 
     def stop(self, attempt: Attempt, reason: str) -> None:
@@ -292,11 +303,16 @@ class LeaseSession(abc.ABC):
             self.log_failure(FailedAttempt.of(attempt.task, error))
         self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
         self.reporter.add(outcome)
+        if attempt.is_lost:
+            self._wakeup.set()
+        else:
+            # The node will offer this slot to the waiting request.
+            self._is_polling_without_capacity = False
         if attempt.lease in self._newest:
             self._newest.remove(attempt.lease)
             if not self._newest:
                 self._wakeup.set()
-        if self.is_draining and not self.attempts:
+        if self._is_drained:
             self._wake_request()
 
     def reconfigure(self, config: SessionConfig) -> None:
@@ -325,8 +341,8 @@ class LeaseSession(abc.ABC):
         """After `run` has ended: releases all attempts, tries each node once with the remaining outcomes, and deregisters the worker."""
         if self._chunk_timer:
             self._chunk_timer.cancel()
-        if self.attempts:
-            log.warning("%d tasks did not finish before the worker stopped, and will run elsewhere", len(self.attempts))
+        if unfinished := sum(not attempt.is_lost for attempt in self.attempts.values()):
+            log.warning("tasks that did not finish before the worker stopped will run elsewhere: %d", unfinished)
         for lease in list(self.attempts):
             self.finish(Outcome.released(lease))
         try:

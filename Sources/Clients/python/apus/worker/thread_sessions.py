@@ -40,6 +40,8 @@ def _loop_hidden() -> collections.abc.Iterator[None]:
 
 
 class ThreadSession(LeaseSession):
+    waits_for_lost_attempts = False
+
     def __init__(self, config: SessionConfig, nodes: NodeList, runner: Runner, environment: JobEnvironment) -> None:
         super().__init__(config, nodes)
         self.runner = runner
@@ -121,9 +123,14 @@ class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
 class SessionThread(threading.Thread):
     """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
 
-    def __init__(self, make_sessions: collections.abc.Callable[[], list[ThreadSession]], registered: threading.Event) -> None:
+    def __init__(
+        self, configs: collections.abc.Callable[[], list[SessionConfig]], make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
+        registered: threading.Event,
+    ) -> None:
         super().__init__(name="apus-leases", daemon=True)
-        self.make_sessions = make_sessions
+        #: Called repeatedly, because a program may register functions while its worker runs.
+        self.configs = configs
+        self.make_session = make_session
         #: Set once the cluster knows the types of all sessions.
         self.registered = registered
         self.stop_at = math.inf
@@ -150,21 +157,32 @@ class SessionThread(threading.Thread):
         if "gevent" in sys.modules and (selector := getattr(loop, "_selector", None)):
             selector.select = _loop_hidden()(selector.select)
         self._wake = lambda: loop.call_soon_threadsafe(wakeup.set)
-        running = {session: asyncio.create_task(session.run()) for session in self.make_sessions()}
-        for task in running.values():
-            task.add_done_callback(lambda _: wakeup.set())
+        running: dict[ThreadSession, asyncio.Task[None]] = {}
+        self._apply_configs(running)
         try:
             while self._supervise(running):
                 timer = loop.call_later(TICK_SECONDS if self.registered.is_set() else 0.01, wakeup.set)
                 await wakeup.wait()
                 wakeup.clear()
                 timer.cancel()
+                if self.stop_at == math.inf:
+                    self._apply_configs(running)
         finally:
             for session in running:
                 for attempt in list(session.attempts.values()):
                     self.has_unfinished_jobs = True
                     session.stop(attempt, "shutdown")
             await close_sessions(running, FINAL_REQUEST_SECONDS)
+
+    def _apply_configs(self, running: dict[ThreadSession, asyncio.Task[None]]) -> None:
+        by_name = {session.config.name: session for session in running}
+        for config in self.configs():
+            if not (session := by_name.get(config.name)):
+                session = self.make_session(config)
+                running[session] = asyncio.create_task(session.run())
+                running[session].add_done_callback(lambda _: self._wake())
+            elif session.config != config:
+                session.reconfigure(config)
 
     def _supervise(self, running: dict[ThreadSession, asyncio.Task[None]]) -> bool:
         """Returns whether to go on. Raises the error of a session that has failed."""

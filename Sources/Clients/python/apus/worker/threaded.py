@@ -15,6 +15,7 @@ import time
 import types
 import typing
 import uuid
+import zlib
 
 from apus.attempts import run_attempt
 from apus.client import Client
@@ -154,12 +155,12 @@ class Worker(Registry, ProcessLocal):
         self._client = Client(*self._urls, token=self._token)
         nodes, progress = NodeList(self._urls, self._token), ProgressSender(Transport(self._urls, self._token))
         environment = JobEnvironment(self, self._client, progress, lambda: self._stop_at is not None, self.app)
-        configs = self._session_configs()
         log.info("worker %s serves %s", self._process_name(), ", ".join(sorted(self.handlers)))
         if skipped := describe_skipped_hooks(self):
             log.info("%s", skipped)
         warn_of_undeclared_schedules(self._urls, scheduled_types(self), self._token)
-        sessions = self._sessions = SessionThread(lambda: [ThreadSession(each, nodes, runner, environment) for each in configs], self._registered)
+        sessions = self._sessions = SessionThread(
+            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered)
         if self._stop_at is not None:
             self.stop()
         sessions.start()
@@ -186,9 +187,10 @@ class Worker(Registry, ProcessLocal):
                 has_logged = True
                 log.info(DRAINING_MESSAGE, self.stop_seconds)
 
-    def _process_name(self) -> str:
-        """Two processes with one name would take each other's leases."""
-        return self.name if self.name == self._generated_name else f"{self.name[:MAX_NAME_BYTES - len(self._suffix) - 1]}-{self._suffix}"
+    def _process_name(self, reserved_bytes: int = 0) -> str:
+        """Two processes with one name would take each other's leases, so shortening must keep the unique end."""
+        suffix = self.name[-7:] if self.name == self._generated_name else f"-{self._suffix}"
+        return self.name.removesuffix(suffix)[:MAX_NAME_BYTES - reserved_bytes - len(suffix)] + suffix
 
     def _session_configs(self) -> list[SessionConfig]:
         """One session for the functions that take single tasks, and one for each chunk function."""
@@ -197,11 +199,11 @@ class Worker(Registry, ProcessLocal):
             definition = self.definition(task_type)
             groups.setdefault(definition.name if definition.chunk else None, []).append(task_type)
         configs = []
-        for number, task_types in enumerate(groups.values()):
+        for task_types in groups.values():
             definition = self.definition(task_types[0])
-            suffix = f".{number}" if definition.chunk else ""
+            suffix = f".{zlib.crc32(definition.name.encode()):08x}" if definition.chunk else ""
             configs.append(SessionConfig(
-                self._process_name()[:MAX_NAME_BYTES - len(suffix)] + suffix, task_types, self.queues, definition.chunk or self.slots,
+                self._process_name(len(suffix)) + suffix, task_types, list(self.queues), definition.chunk or self.slots,
                 self.lease_seconds, self.app, definition.within if definition.chunk else None))
         return configs
 
