@@ -63,12 +63,21 @@ TASKS = """
     async def apus_async_chunk(actions: list[str]):
         return [await sync_to_async(act)(action) for action in actions]
 
+    @apus.task
+    async def apus_astep(action):
+        return await apus.astep("act", act, action)
+
+    @apus.task
+    def step_in_transaction(action):
+        with transaction.atomic():
+            apus.step("act", act, action)
+
     def report(task_result, **_):
         print("finished", task_result.id, task_result.status, flush=True)
 
     signals.task_finished.connect(report)
 """
-KINDS = ("django_def", "django_async", "apus_def", "apus_async", "apus_thread", "apus_chunk", "apus_async_chunk")
+KINDS = ("django_def", "django_async", "apus_def", "apus_async", "apus_thread", "apus_chunk", "apus_async_chunk", "apus_astep")
 CLEAN = ["en-us", "UTC", False, 0, None]
 WORKERS = {
     "processes": ("-m", "apus", "worker", "apus.django_tasks", "--slots", "1"),
@@ -153,9 +162,17 @@ def test_a_timeout_inside_a_query_sends_task_finished_and_leaves_the_worker_usab
         lock.execute("SELECT pg_advisory_xact_lock(1)")
         task_id = submit(node, "django_def", "block", timeout=1)
         assert node.ended(task_id)["error"]["type"] == "timeout"
+        until(lambda: count_connections(postgres, "wait_event = 'advisory'") == 0, "the query is cancelled")
         for kind in ("apus_def", "django_def"):
             assert result(node, submit(node, kind))["state"] == CLEAN
     assert f"finished {task_id} FAILED" in project.log
+    error = f"from shop.tasks import django_def; error, = django_def.get_result({task_id!r}).errors"
+    assert project.script(f"{error}; print(error.exception_class_path, error.exception_class.__name__)").strip() == "timeout TimeoutError"
+
+
+def test_a_step_inside_a_transaction_is_rejected(start, node):
+    start("threads")
+    assert "put atomic() inside the step" in node.ended(submit(node, "step_in_transaction"))["error"]["message"]
 
 
 @pytest.mark.parametrize("health_checks", [True, False])

@@ -55,6 +55,7 @@ FILES = {
                 transaction.set_rollback(True)
             order = tasks.place_order()
             assert cluster.submitted(tasks.visit_typed) == [tasks.visit_typed.call(order.id)]
+            assert [payload["args"] for payload in cluster.submitted(tasks.visit)] == [[order.id]]
             tasks.leave_transaction_open.submit()
             cluster.run()
             order.refresh_from_db()

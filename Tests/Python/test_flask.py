@@ -1,5 +1,6 @@
 """`apus.flask.init_app` gives every attempt its own application context, for each kind of function and both workers."""
 
+import asyncio
 import sys
 
 import flask
@@ -111,3 +112,17 @@ def test_an_application_factory_can_be_called_again(tmp_path):
     assert teardowns == ["second", "second"]
     with pytest.raises(TypeError, match="app must be a Flask application, got function"):
         apus.flask.init_app(create_app, registry)
+
+
+def test_concurrent_steps_do_not_share_a_session():
+    app, worker = flask.Flask("shop"), apus.Worker("http://127.0.0.1:1")
+    app.config["SQLALCHEMY_DATABASE_URI"] = "sqlite://"
+    db, sessions = SQLAlchemy(app), []
+    apus.flask.init_app(app, worker)
+
+    @worker.task
+    async def both() -> None:
+        await asyncio.gather(*(apus.astep(name, lambda: sessions.append(db.session())) for name in "ab"))
+
+    worker.call("both", {})
+    assert len(sessions) == 2 and sessions[0] is not sessions[1]

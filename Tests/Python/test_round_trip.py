@@ -257,6 +257,11 @@ def test_derived_state_is_rebuilt_and_not_sent():
     assert payload_of(Area(3)) == {"side": 3} and round_trip(Area(3))[0].area == 9
 
 
+def test_a_set_in_a_model_is_sent_in_one_order():
+    names = {f"name {number:02}" for number in range(20)}
+    assert payload_of(model(names=(set[str], ...))(names=names)) == {"names": sorted(names)}
+
+
 def test_a_default_from_the_clock_is_sent():
     value = record(("day", datetime.date, dataclasses.field(init=False, default_factory=datetime.date.today)))()
     assert payload_of(value) == {"day": value.day.isoformat()}

@@ -419,3 +419,21 @@ def test_wrong_arguments_are_explained():
     ):
         with pytest.raises(TypeError, match=message):
             call()
+
+
+def test_a_wait_in_a_step_suspends_the_task_even_if_gather_swallows_it():
+    from apus.testing import Cluster
+
+    worker = apus.Worker("http://127.0.0.1:1")
+
+    @worker.task
+    async def approve() -> object:
+        approval = apus.astep("approval", lambda: apus.current.wait(signal="approved"))
+        return (await asyncio.gather(approval, return_exceptions=True))[0]
+
+    with Cluster(worker) as memory:
+        task = approve.submit()
+        memory.run()
+        assert task.status() == "blocked"
+        memory.client.signal("approved", "yes")
+        assert task.result() == "yes"

@@ -177,8 +177,11 @@ class _StoppedException(Stopped, Exception):
 _StoppedException.__module__, _StoppedException.__name__, _StoppedException.__qualname__ = "apus", "Stopped", "Stopped"
 
 
-class Interrupted(Stopped):
-    """Raised once, by a signal, at whatever line the function is running. `except Exception` must not swallow it."""
+class Interrupted(Stopped, KeyboardInterrupt):
+    """Raised once, by a signal, at whatever line the function is running. `except Exception` must not swallow it.
+
+    Libraries know how to clean up after a `KeyboardInterrupt`: psycopg cancels its query, and asyncio ends its loop.
+    """
 
 
 class Refused(Exception):
@@ -654,7 +657,8 @@ def _correct_dump(value: typing.Any, data: typing.Any, omits_defaults: bool) -> 
     corrected = data.copy()
     for key, child in _paired_children(value, data):
         corrected[key] = _correct_dump(child, data[key], omits_defaults)
-    return corrected
+    # The order of a set differs between processes, and an idempotency key needs equal calls to have equal payloads.
+    return sorted(corrected, key=to_json) if isinstance(value, (set, frozenset)) and isinstance(corrected, list) else corrected
 
 
 def _correct_fields(model: typing.Any, data: dict[str, typing.Any], omits_defaults: bool) -> dict[str, typing.Any]:
@@ -3008,7 +3012,7 @@ class Context:
                           task=[id for id, key in zip(tasks, task_keys) if key in missing], any=any)
             if seconds is not None:
                 later._wait_counts = state.waits.counts_after_suspending(missing)
-            raise self._suspend(later)
+            raise self._suspend(later, is_binding=state.steps is not None)
         state.waits.reached.update(missing)
         if running := active_step.get():
             running.waits.extend(missing)
@@ -5076,6 +5080,20 @@ _MAX_SLEEP_SECONDS = 300 * 86_400
 _STEP_POLL_SECONDS = 0.01
 
 
+class StepFramework:
+    """Adapts steps to a web framework, whose `around` hook sets `step_framework`."""
+
+    async def run_in_thread(self, function: collections.abc.Callable[[], R]) -> R:
+        """Runs the plain function of an `astep`."""
+        return await asyncio.to_thread(function)
+
+    def check(self, name: str) -> None:
+        """Raises if a step or sleep must not start here."""
+
+
+step_framework = contextvars.ContextVar("apus.step_framework", default=StepFramework())  # noqa: B039  It has no state.
+
+
 def step(name: str, function: collections.abc.Callable[P, R], /, *arguments: P.args, **named: P.kwargs) -> R:
     """Calls `function` and saves its result. Later attempts of the task get the saved result without a call.
 
@@ -5116,7 +5134,8 @@ async def astep(name: str, function: Handler, /, *arguments: typing.Any, **named
         return call.replay()
     with call.running():
         is_async = inspect.iscoroutinefunction(function)
-        result = function(*arguments, **named) if is_async else await asyncio.to_thread(function, *arguments, **named)
+        bound = functools.partial(function, *arguments, **named)
+        result = bound() if is_async else await call.framework.run_in_thread(bound)
         result = await result if inspect.isawaitable(result) else result
         if call.store:
             result = call.record(result)
@@ -5163,6 +5182,7 @@ class _StepCall:
         if not callable(function):
             raise TypeError(f"step {name!r}: expected a function and its arguments, as in apus.step(name, charge, card), got {function!r:.80}")
         self.name = name
+        self.framework = step_framework.get()
         self.context = active_context.get()
         self.store = _claim_step_name(self.context, name)
         self.place = f"the result of step {name!r}"
@@ -5232,6 +5252,7 @@ def _claim_step_name(context: Context, name: str) -> StepStore | None:
         return None
     if not context.id:
         raise RuntimeError(f"step {name!r}: a function with `chunk` handles several tasks and has no checkpoint: use steps in a plain task")
+    step_framework.get().check(name)
     state = context._state
     if state.sums or state.saved is not None:
         raise RuntimeError(f"step {name!r} cannot be combined with apus.current.save or apus.resume, which use the task's checkpoint")
@@ -5247,7 +5268,7 @@ def _check_attempt_continues(context: Context) -> None:
     """Keeps `finally` blocks and leftover coroutines from causing effects that could not be saved."""
     context.check()
     if context._state.suspension:
-        raise context._state.suspension
+        raise context._suspend(context._state.suspension, is_binding=True)
     if context._state.is_aborted:
         raise Stopped("lost")
 
@@ -5578,8 +5599,11 @@ class FailedAttempt(typing.NamedTuple):
         # Not passed as `extra`, which cannot replace the `apus_task` of the record factory.
         vars(record).update(apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number,
                             apus_error_type=self.reason.partition(":")[0])
-        with reporting_to_sentry(record):
-            log.handle(record)
+        try:
+            with reporting_to_sentry(record):
+                log.handle(record)
+        except Exception:  # noqa: BLE001  A faulty log handler must not cost the attempt its outcome.
+            traceback.print_exc()
 
 
 # apus/worker/outcomes.py
@@ -5816,6 +5840,8 @@ class HandlerLoop(threading.Thread):
         #: What each call starts with: the worker's context variables, and those that the hooks set.
         self.variables = variables
         self.is_blocked = False
+        #: A failing hook, or `sys.exit` in a background task, ends the loop early.
+        self.has_ended = False
         self.silent_ticks = 0
         #: Also keeps them alive, since the loop references its tasks only weakly.
         self.tasks: set[asyncio.Task[None]] = set()
@@ -5832,6 +5858,8 @@ class HandlerLoop(threading.Thread):
         except BaseException as error:  # noqa: BLE001  The constructor raises it.
             self.startup.put(error)
             log.exception("the event loop for async tasks has failed")
+        finally:
+            self.has_ended = True
 
     async def _serve(self) -> None:
         self.closing = asyncio.Event()
@@ -5843,6 +5871,10 @@ class HandlerLoop(threading.Thread):
                 # Their `finally` blocks may need what the hooks are about to close.
                 await asyncio.wait(self.tasks, timeout=EXIT_SECONDS / 8)
 
+    @property
+    def is_usable(self) -> bool:
+        return not self.has_ended and not self.is_blocked
+
     def call_soon(self, callback: collections.abc.Callable[[], object], variables: contextvars.Context | None = None) -> None:
         """From any thread. Does nothing if the loop is closed."""
         with contextlib.suppress(RuntimeError):
@@ -5850,6 +5882,8 @@ class HandlerLoop(threading.Thread):
 
     def tick(self) -> None:
         """Pings the loop. If it does not respond in time, logs the function that blocks it."""
+        if self.has_ended:
+            return
         self.silent_ticks += 1
         if self.silent_ticks == 1:
             self.call_soon(self._respond)
@@ -5924,18 +5958,18 @@ class HandlerLoops:
         self.loops: list[HandlerLoop] = []
 
     def current(self) -> HandlerLoop:
-        """Prefers a loop that is not blocked. Only the first call waits for a loop to start."""
+        """Prefers a usable loop. Only the first call waits for a loop to start."""
         if not self.loops:
-            return self.unblocked()
-        return next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), self.loops[-1])
+            return self.usable()
+        return next((loop for loop in self.loops if loop.is_usable), self.loops[-1])
 
-    def unblocked(self) -> HandlerLoop:
-        """Starts another loop if all are blocked."""
+    def usable(self) -> HandlerLoop:
+        """Starts another loop if all are blocked or have ended."""
         with self.lock:
-            found = next((loop for loop in self.loops if loop.is_alive() and not loop.is_blocked), None)
+            found = next((loop for loop in self.loops if loop.is_usable), None)
             if not found:
                 found = HandlerLoop(self.lifespan, self.variables)
-                self.loops.append(found)
+                self.loops = [*(loop for loop in self.loops if not loop.has_ended), found]
             return found
 
     def wait(self, pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
@@ -5943,7 +5977,8 @@ class HandlerLoops:
         return self.wait_for(LoopCall(lambda: pending, "a handler", contextvars.copy_context()))
 
     def wait_for(self, call: LoopCall) -> typing.Any:
-        call.offer(self.current())
+        loop = self.current()
+        call.offer(self.usable() if loop.has_ended else loop)
         try:
             return call.result.result()
         finally:
@@ -6014,7 +6049,7 @@ class HandlerThreads:
 class Runner:
     """Create it inside the plain lifespan hooks: each job starts with a copy of the context variables of that moment.
 
-    `replaces_blocked_loop`: calls that wait behind a blocking function move to a new loop, which enters the `async` lifespan hooks again.
+    `replaces_blocked_loop`: calls that wait for a blocked or failed loop move to a new loop, which enters the `async` lifespan hooks again.
     `on_tick` is called periodically with whether a loop is blocked.
     """
 
@@ -6088,10 +6123,10 @@ class Runner:
             if self.on_tick:
                 self.on_tick(self.has_blocked_loop)
             for call in list(self.calls.values()) if self.replaces_blocked_loop else ():
-                if not call.claim.locked() and call.offered_to and call.offered_to.is_blocked:
+                if not call.claim.locked() and call.offered_to and not call.offered_to.is_usable:
                     # A loop that fails to start has logged why. The call stays where it is.
                     with contextlib.suppress(Exception):
-                        call.offer(self.loops.unblocked())
+                        call.offer(self.loops.usable())
 
 
 # apus/transport/link.py
@@ -6367,6 +6402,9 @@ class LeaseSession(abc.ABC):
     All methods run on one event loop.
     """
 
+    #: Whether a drain also waits for functions whose result no longer counts.
+    waits_for_lost_attempts = True
+
     def __init__(self, config: SessionConfig, nodes: NodeList) -> None:
         self.config = config
         self.nodes = nodes
@@ -6385,6 +6423,7 @@ class LeaseSession(abc.ABC):
         #: The leases of the last response that have not finished.
         self._newest: set[str] = set()
         self._wakeup = asyncio.Event()
+        #: The waiting request cannot be granted a task, so abandoning it loses none.
         self._is_polling_without_capacity = False
         self._chunk_timer: asyncio.TimerHandle | None = None
         self._chunk_due = math.inf
@@ -6425,9 +6464,9 @@ class LeaseSession(abc.ABC):
 
     async def _poll(self) -> None:
         backoff = Backoff()
-        while not self.reporter.is_closed and (self.attempts or not self.is_draining):
+        while not self.reporter.is_closed and not self._is_drained:
             await self._linger()
-            if not (self.capacity > 0 or self.attempts or self.reporter.leases):
+            if not (self.capacity > 0 or self._held_leases()):
                 # A request for no tasks without any lease would deregister the worker.
                 await self._sleep(1)
             elif await self._request_leases():
@@ -6441,12 +6480,12 @@ class LeaseSession(abc.ABC):
         outcomes = self.reporter.take_batch()
         capacity = 0 if self.is_draining else max(0, self.capacity)
         wait = 0 if self.last_response_at < 0 else 1 if outcomes or self.is_draining else 20 if capacity else 5
-        holding = [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
+        holding = self._held_leases()
         body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
         self.reporter.hold(time.monotonic())
-        self._is_polling_without_capacity = not capacity and not self.is_draining
+        self._is_polling_without_capacity = not capacity and not self.is_draining and not self.reporter.leases
         try:
             response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
         except Refused as error:
@@ -6465,6 +6504,13 @@ class LeaseSession(abc.ABC):
             self._is_polling_without_capacity = False
         self._handle_response(response, outcomes)
         return True
+
+    @property
+    def _is_drained(self) -> bool:
+        return self.is_draining and all(attempt.is_lost and not self.waits_for_lost_attempts for attempt in self.attempts.values())
+
+    def _held_leases(self) -> list[str]:
+        return [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
 
     def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
         config = self.config
@@ -6542,7 +6588,7 @@ class LeaseSession(abc.ABC):
         self.dispatch()
         if self._is_polling_without_capacity and self.capacity > 0:
             self.link.abandon()
-        elif not self.attempts and not self.last_error:
+        elif not self._newest and not self.last_error:
             self._wakeup.set()
 
     def stop(self, attempt: Attempt, reason: str) -> None:
@@ -6581,11 +6627,16 @@ class LeaseSession(abc.ABC):
             self.log_failure(FailedAttempt.of(attempt.task, error))
         self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
         self.reporter.add(outcome)
+        if attempt.is_lost:
+            self._wakeup.set()
+        else:
+            # The node will offer this slot to the waiting request.
+            self._is_polling_without_capacity = False
         if attempt.lease in self._newest:
             self._newest.remove(attempt.lease)
             if not self._newest:
                 self._wakeup.set()
-        if self.is_draining and not self.attempts:
+        if self._is_drained:
             self._wake_request()
 
     def reconfigure(self, config: SessionConfig) -> None:
@@ -6614,8 +6665,8 @@ class LeaseSession(abc.ABC):
         """After `run` has ended: releases all attempts, tries each node once with the remaining outcomes, and deregisters the worker."""
         if self._chunk_timer:
             self._chunk_timer.cancel()
-        if self.attempts:
-            log.warning("%d tasks did not finish before the worker stopped, and will run elsewhere", len(self.attempts))
+        if unfinished := sum(not attempt.is_lost for attempt in self.attempts.values()):
+            log.warning("tasks that did not finish before the worker stopped will run elsewhere: %d", unfinished)
         for lease in list(self.attempts):
             self.finish(Outcome.released(lease))
         try:
@@ -6696,6 +6747,8 @@ def _loop_hidden() -> collections.abc.Iterator[None]:
 
 
 class ThreadSession(LeaseSession):
+    waits_for_lost_attempts = False
+
     def __init__(self, config: SessionConfig, nodes: NodeList, runner: Runner, environment: JobEnvironment) -> None:
         super().__init__(config, nodes)
         self.runner = runner
@@ -6777,9 +6830,14 @@ class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
 class SessionThread(threading.Thread):
     """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
 
-    def __init__(self, make_sessions: collections.abc.Callable[[], list[ThreadSession]], registered: threading.Event) -> None:
+    def __init__(
+        self, configs: collections.abc.Callable[[], list[SessionConfig]], make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
+        registered: threading.Event,
+    ) -> None:
         super().__init__(name="apus-leases", daemon=True)
-        self.make_sessions = make_sessions
+        #: Called repeatedly, because a program may register functions while its worker runs.
+        self.configs = configs
+        self.make_session = make_session
         #: Set once the cluster knows the types of all sessions.
         self.registered = registered
         self.stop_at = math.inf
@@ -6806,21 +6864,32 @@ class SessionThread(threading.Thread):
         if "gevent" in sys.modules and (selector := getattr(loop, "_selector", None)):
             selector.select = _loop_hidden()(selector.select)
         self._wake = lambda: loop.call_soon_threadsafe(wakeup.set)
-        running = {session: asyncio.create_task(session.run()) for session in self.make_sessions()}
-        for task in running.values():
-            task.add_done_callback(lambda _: wakeup.set())
+        running: dict[ThreadSession, asyncio.Task[None]] = {}
+        self._apply_configs(running)
         try:
             while self._supervise(running):
                 timer = loop.call_later(TICK_SECONDS if self.registered.is_set() else 0.01, wakeup.set)
                 await wakeup.wait()
                 wakeup.clear()
                 timer.cancel()
+                if self.stop_at == math.inf:
+                    self._apply_configs(running)
         finally:
             for session in running:
                 for attempt in list(session.attempts.values()):
                     self.has_unfinished_jobs = True
                     session.stop(attempt, "shutdown")
             await close_sessions(running, FINAL_REQUEST_SECONDS)
+
+    def _apply_configs(self, running: dict[ThreadSession, asyncio.Task[None]]) -> None:
+        by_name = {session.config.name: session for session in running}
+        for config in self.configs():
+            if not (session := by_name.get(config.name)):
+                session = self.make_session(config)
+                running[session] = asyncio.create_task(session.run())
+                running[session].add_done_callback(lambda _: self._wake())
+            elif session.config != config:
+                session.reconfigure(config)
 
     def _supervise(self, running: dict[ThreadSession, asyncio.Task[None]]) -> bool:
         """Returns whether to go on. Raises the error of a session that has failed."""
@@ -6958,12 +7027,12 @@ class Worker(Registry, ProcessLocal):
         self._client = Client(*self._urls, token=self._token)
         nodes, progress = NodeList(self._urls, self._token), ProgressSender(Transport(self._urls, self._token))
         environment = JobEnvironment(self, self._client, progress, lambda: self._stop_at is not None, self.app)
-        configs = self._session_configs()
         log.info("worker %s serves %s", self._process_name(), ", ".join(sorted(self.handlers)))
         if skipped := describe_skipped_hooks(self):
             log.info("%s", skipped)
         warn_of_undeclared_schedules(self._urls, scheduled_types(self), self._token)
-        sessions = self._sessions = SessionThread(lambda: [ThreadSession(each, nodes, runner, environment) for each in configs], self._registered)
+        sessions = self._sessions = SessionThread(
+            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered)
         if self._stop_at is not None:
             self.stop()
         sessions.start()
@@ -6990,9 +7059,10 @@ class Worker(Registry, ProcessLocal):
                 has_logged = True
                 log.info(DRAINING_MESSAGE, self.stop_seconds)
 
-    def _process_name(self) -> str:
-        """Two processes with one name would take each other's leases."""
-        return self.name if self.name == self._generated_name else f"{self.name[:MAX_NAME_BYTES - len(self._suffix) - 1]}-{self._suffix}"
+    def _process_name(self, reserved_bytes: int = 0) -> str:
+        """Two processes with one name would take each other's leases, so shortening must keep the unique end."""
+        suffix = self.name[-7:] if self.name == self._generated_name else f"-{self._suffix}"
+        return self.name.removesuffix(suffix)[:MAX_NAME_BYTES - reserved_bytes - len(suffix)] + suffix
 
     def _session_configs(self) -> list[SessionConfig]:
         """One session for the functions that take single tasks, and one for each chunk function."""
@@ -7001,11 +7071,11 @@ class Worker(Registry, ProcessLocal):
             definition = self.definition(task_type)
             groups.setdefault(definition.name if definition.chunk else None, []).append(task_type)
         configs = []
-        for number, task_types in enumerate(groups.values()):
+        for task_types in groups.values():
             definition = self.definition(task_types[0])
-            suffix = f".{number}" if definition.chunk else ""
+            suffix = f".{zlib.crc32(definition.name.encode()):08x}" if definition.chunk else ""
             configs.append(SessionConfig(
-                self._process_name()[:MAX_NAME_BYTES - len(suffix)] + suffix, task_types, self.queues, definition.chunk or self.slots,
+                self._process_name(len(suffix)) + suffix, task_types, list(self.queues), definition.chunk or self.slots,
                 self.lease_seconds, self.app, definition.within if definition.chunk else None))
         return configs
 

@@ -208,7 +208,7 @@ class Context:
                           task=[id for id, key in zip(tasks, task_keys) if key in missing], any=any)
             if seconds is not None:
                 later._wait_counts = state.waits.counts_after_suspending(missing)
-            raise self._suspend(later)
+            raise self._suspend(later, is_binding=state.steps is not None)
         state.waits.reached.update(missing)
         if running := active_step.get():
             running.waits.extend(missing)

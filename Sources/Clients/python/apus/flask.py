@@ -6,7 +6,9 @@ import collections.abc
 import typing
 import weakref
 
+from apus.aliases import R
 from apus.registry import Registry, default_registry
+from apus.steps import StepFramework, step_framework
 
 
 class _Application(typing.Protocol):
@@ -16,6 +18,20 @@ class _Application(typing.Protocol):
 
 
 _applications: weakref.WeakKeyDictionary[Registry, _Application] = weakref.WeakKeyDictionary()
+
+
+class _FlaskSteps(StepFramework):
+    def __init__(self, app: _Application) -> None:
+        self.app = app
+
+    async def run_in_thread(self, function: collections.abc.Callable[[], R]) -> R:
+        """Concurrent steps must not share an application context, because its database session is not thread-safe."""
+
+        def run() -> R:
+            with self.app.app_context():
+                return function()
+
+        return await super().run_in_thread(run)
 
 
 def init_app(app: _Application, registry: Registry = default_registry) -> None:
@@ -28,6 +44,7 @@ def init_app(app: _Application, registry: Registry = default_registry) -> None:
         raise TypeError(f"app must be a Flask application, got {type(app).__name__}. If it is an application factory, pass its result")
 
     def application_context() -> collections.abc.Iterator[None]:
+        step_framework.set(_FlaskSteps(_applications[registry]))
         with _applications[registry].app_context():
             yield
 

@@ -111,7 +111,8 @@ def _correct_dump(value: typing.Any, data: typing.Any, omits_defaults: bool) -> 
     corrected = data.copy()
     for key, child in _paired_children(value, data):
         corrected[key] = _correct_dump(child, data[key], omits_defaults)
-    return corrected
+    # The order of a set differs between processes, and an idempotency key needs equal calls to have equal payloads.
+    return sorted(corrected, key=to_json) if isinstance(value, (set, frozenset)) and isinstance(corrected, list) else corrected
 
 
 def _correct_fields(model: typing.Any, data: dict[str, typing.Any], omits_defaults: bool) -> dict[str, typing.Any]:

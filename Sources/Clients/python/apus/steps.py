@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections.abc
 import contextlib
+import contextvars
 import functools
 import inspect
 import json
@@ -28,6 +29,20 @@ _MAX_STEP_NAME_LENGTH = 200
 #: A longer sleep is split, because a wait and the `ttl` of a file are limited to a year.
 _MAX_SLEEP_SECONDS = 300 * 86_400
 _STEP_POLL_SECONDS = 0.01
+
+
+class StepFramework:
+    """Adapts steps to a web framework, whose `around` hook sets `step_framework`."""
+
+    async def run_in_thread(self, function: collections.abc.Callable[[], R]) -> R:
+        """Runs the plain function of an `astep`."""
+        return await asyncio.to_thread(function)
+
+    def check(self, name: str) -> None:
+        """Raises if a step or sleep must not start here."""
+
+
+step_framework = contextvars.ContextVar("apus.step_framework", default=StepFramework())  # noqa: B039  It has no state.
 
 
 def step(name: str, function: collections.abc.Callable[P, R], /, *arguments: P.args, **named: P.kwargs) -> R:
@@ -70,7 +85,8 @@ async def astep(name: str, function: Handler, /, *arguments: typing.Any, **named
         return call.replay()
     with call.running():
         is_async = inspect.iscoroutinefunction(function)
-        result = function(*arguments, **named) if is_async else await asyncio.to_thread(function, *arguments, **named)
+        bound = functools.partial(function, *arguments, **named)
+        result = bound() if is_async else await call.framework.run_in_thread(bound)
         result = await result if inspect.isawaitable(result) else result
         if call.store:
             result = call.record(result)
@@ -117,6 +133,7 @@ class _StepCall:
         if not callable(function):
             raise TypeError(f"step {name!r}: expected a function and its arguments, as in apus.step(name, charge, card), got {function!r:.80}")
         self.name = name
+        self.framework = step_framework.get()
         self.context = active_context.get()
         self.store = _claim_step_name(self.context, name)
         self.place = f"the result of step {name!r}"
@@ -186,6 +203,7 @@ def _claim_step_name(context: Context, name: str) -> StepStore | None:
         return None
     if not context.id:
         raise RuntimeError(f"step {name!r}: a function with `chunk` handles several tasks and has no checkpoint: use steps in a plain task")
+    step_framework.get().check(name)
     state = context._state
     if state.sums or state.saved is not None:
         raise RuntimeError(f"step {name!r} cannot be combined with apus.current.save or apus.resume, which use the task's checkpoint")
@@ -201,7 +219,7 @@ def _check_attempt_continues(context: Context) -> None:
     """Keeps `finally` blocks and leftover coroutines from causing effects that could not be saved."""
     context.check()
     if context._state.suspension:
-        raise context._state.suspension
+        raise context._suspend(context._state.suspension, is_binding=True)
     if context._state.is_aborted:
         raise Stopped("lost")
 

@@ -7,12 +7,16 @@ import collections.abc
 import concurrent.futures
 import contextlib
 import contextvars
+import typing
 
-from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext
+from asgiref.sync import AsyncToSync, SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django.core.cache import close_caches
+from django.db import connections
 from django.utils import timezone, translation
 
+from apus.aliases import R
 from apus.django import database
+from apus.steps import StepFramework, step_framework
 
 #: The thread in which `sync_to_async` runs the code of the current async attempt.
 attempt_thread: contextvars.ContextVar[concurrent.futures.Executor] = contextvars.ContextVar("apus.django.attempt_thread")
@@ -32,9 +36,20 @@ def thread_scope(*, persistent: bool) -> collections.abc.Iterator[None]:
         yield
 
 
+class _DjangoSteps(StepFramework):
+    async def run_in_thread(self, function: collections.abc.Callable[[], R]) -> R:
+        """Uses the attempt's thread, whose connections are cleaned up."""
+        return typing.cast(R, await sync_to_async(function)())
+
+    def check(self, name: str) -> None:
+        if any(not database.is_test_block(block) for each in connections.all(initialized_only=True) for block in each.atomic_blocks):
+            raise RuntimeError(f"step {name!r} is inside transaction.atomic(), and a rollback would not undo it: put atomic() inside the step")
+
+
 def isolate_attempt() -> collections.abc.Iterator[None]:
     """Wraps every attempt. For an async function it runs on the event loop."""
     language = translation.get_language()
+    step_framework.set(_DjangoSteps())
     # With DJANGO_ALLOW_ASYNC_UNSAFE, each asyncio task opens a connection on the loop that no later task can reuse.
     scope = database.connection_scope(persistent=False) if is_on_event_loop() else thread_scope(persistent=True)
     try:

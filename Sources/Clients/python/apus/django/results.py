@@ -6,6 +6,7 @@ import datetime
 import typing
 
 from apus.django.framework import base
+from apus.errors import Failure
 
 Document = dict[str, typing.Any]
 
@@ -52,9 +53,17 @@ def _parse_time(text: str | None) -> datetime.datetime | None:
     return datetime.datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
 
 
+class _TaskError(base.TaskError):  # type: ignore[misc, name-defined, unused-ignore]
+    """For an error type that is not the path of a class, such as `timeout`."""
+
+    @property
+    def exception_class(self) -> type[Exception]:
+        return TimeoutError if self.exception_class_path == "timeout" else Failure
+
+
 def _task_error(error: Document) -> typing.Any:
     path = EXCEPTION_GROUP if error["type"] == "ExceptionGroup" else error["type"]
-    return base.TaskError(exception_class_path=path, traceback=_traceback(error["message"]))
+    return (base.TaskError if "." in path else _TaskError)(exception_class_path=path, traceback=_traceback(error["message"]))
 
 
 def _traceback(message: str) -> str:

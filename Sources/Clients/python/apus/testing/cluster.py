@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections.abc
 import datetime
+import importlib
 import json
 import sys
 import time
@@ -153,7 +154,11 @@ class Cluster:
     def submitted(self, task: apus.Task[..., typing.Any, ..., R]) -> list[apus.Call[R]]: ...
 
     def submitted(self, task: typing.Any) -> list[typing.Any]:
-        """For a function, its submitted calls, which compare equal to `resize.call(...)`. For a type name, the payloads."""
+        """For a function, its submitted calls, which compare equal to `resize.call(...)`. For a type name or a Django task, the payloads."""
+        if hasattr(task, "module_path"):
+            task = importlib.import_module("apus.django.handlers").task_type_of(task.module_path)
+        if not isinstance(task, str) and not hasattr(task, "definition"):
+            raise TypeError(f"submitted takes a task function or the name of a task type, got {task!r:.80}")
         definition = getattr(task, "definition", None)
         names = (definition.name, *definition.former) if definition else (task,)
         payloads = [current_codec().read(json.loads(known.spec.payload)) for known in self._tasks if known.spec.task_type in names]
