@@ -1,6 +1,7 @@
 """An exception is told with its cause first, then its place, then its trace."""
 
 import re
+import sys
 import textwrap
 
 import pytest
@@ -81,7 +82,8 @@ def shop(tmp_path_factory, node):
     ("chain", None, "card expired [KeyError: 'valid_until']", "13 in chain"),
     ("hidden", None, "card expired", "19 in hidden"),
     ("parse", None, "'utf-16-le' codec can't decode byte 0x00 in position 2: truncated data", "22 in parse"),
-    ("group", None, "some have failed (2 sub-exceptions) [PaymentError: first]", "7 in charge"),
+    pytest.param("group", None, "some have failed (2 sub-exceptions) [PaymentError: first]", "7 in charge",
+                 marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="ExceptionGroup needs Python 3.11")),
     ("circle", None, "one [KeyError]", "34 in circle"),
 ])
 def test_the_cause_and_the_place_come_first(shop, function, argument, cause, place):

@@ -47,7 +47,7 @@ def run_first_job() -> None:
     os.environ["PATH"] = f"{os.getcwd()}/venv/bin:{os.environ['PATH']}"
     run("pip", "install", "--no-index", *(wheel.name for wheel in pathlib.Path().glob("*.whl")))
     run("apus", "up", "3", expect="running without Redis")
-    with subprocess.Popen(["python3", "hello.py"]) as worker:
+    with subprocess.Popen(["python3", "-m", "apus", "worker", "hello", "--node", "http://127.0.0.1:8000", "http://127.0.0.1:8001"]) as worker:
         try:
             while not request("GET", "/api/workers")["workers"]:
                 assert worker.poll() is None and time.monotonic() - started < 300, "the worker did not connect"
