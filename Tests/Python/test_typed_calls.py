@@ -226,8 +226,9 @@ def test_a_worker_says_who_it_is(run):
             print(os.getpid())
         """, url=stranger.url)
         assert program.code() == 0, program.output
-    (_, first), *_, (_, last) = stranger.requests
-    assert first["max"] == 8 and (last["max"], last["holding"], last["worker"]) == (0, [], first["worker"]), "it says goodbye"
+    first, *others = (body for _, body in stranger.requests)
+    # The request that the stop has abandoned may be read after the last one, which uses another connection.
+    assert first["max"] == 8 and (0, [], first["worker"]) in [(body["max"], body["holding"], body["worker"]) for body in others], "it deregisters"
     assert f'pid={program.output.strip()}, slots=8, stuck=0, app="shop \\"41\\"", library="python ' in stranger.workers[0]
 
 
