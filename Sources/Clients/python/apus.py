@@ -232,6 +232,16 @@ class RenamedFailure(Failure):
     """Reports the exception that caused it under another error type."""
 
 
+def leaf_exceptions(error: BaseException) -> list[BaseException]:
+    """The members of nested exception groups, or else the exception itself."""
+    return [leaf for member in group_members(error) for leaf in leaf_exceptions(member)] or [error]
+
+
+def group_members(error: BaseException) -> tuple[BaseException, ...]:
+    """Compares the class by name, because Python 3.10 has it only from a backport."""
+    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
+
+
 # apus/forks.py
 
 class ProcessLocal:
@@ -3112,14 +3122,6 @@ def _awaited_key(entry: dict[str, typing.Any]) -> str:
     return wait_key("signal", entry["signal"]) if "signal" in entry else wait_key("task", entry["id"])
 
 
-def _suspensions_in(error: BaseException) -> list[Later]:
-    """Also looks inside exception groups, which `asyncio.TaskGroup` raises. Python 3.10 has them only as a backport."""
-    members = getattr(error, "exceptions", None)
-    if isinstance(members, tuple):
-        return [later for member in members if isinstance(member, BaseException) for later in _suspensions_in(member)]
-    return [error] if isinstance(error, Later) else []
-
-
 #: Discards progress and checkpoints, so that a task function can be called directly.
 NO_ATTEMPT = Context(id="", task_type="", queue="", attempt=0, token="", deadline=math.inf, metadata={}, parents=[])
 active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=NO_ATTEMPT)
@@ -3141,8 +3143,9 @@ def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
                 raise state.suspension
     except BaseException as error:
         state.is_aborted = True
-        for later in _suspensions_in(error):
-            context._attach_checkpoint(later)
+        for leaf in leaf_exceptions(error):
+            if isinstance(leaf, Later):
+                context._attach_checkpoint(leaf)
         raise
     finally:
         active_step.reset(step_token)
@@ -5499,19 +5502,9 @@ def format_error(error: BaseException, app: str) -> str:
     if cause is not error:
         head = f"{head} [{one_line(f'{type(cause).__name__}: {safe_text(cause)}', 200).removesuffix(':')}]".lstrip()
     # A group is raised where its members are awaited, which says little.
-    if location := (_group_members(error) and _error_location(cause)) or _error_location(error):
+    if location := (group_members(error) and _error_location(cause)) or _error_location(error):
         head += f"\n  at {location}" + (f", {one_line(app, 128)}" if app.strip() else "")
     return f"{head}\n\n{truncate_middle(_format_traceback(error), MAX_ERROR_BYTES - len(head.encode()) - 2)}"
-
-
-def leaf_exceptions(error: BaseException) -> list[BaseException]:
-    """The members of nested exception groups, or else the exception itself."""
-    return [leaf for member in _group_members(error) for leaf in leaf_exceptions(member)] or [error]
-
-
-def _group_members(error: BaseException) -> tuple[BaseException, ...]:
-    """Compares the class by name, because Python 3.10 has it only from a backport."""
-    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
 
 
 def _root_cause(error: BaseException) -> BaseException:
@@ -5519,7 +5512,7 @@ def _root_cause(error: BaseException) -> BaseException:
     seen = {id(error)}
     while True:
         context = None if error.__suppress_context__ else error.__context__
-        earlier = next((one for one in (*_group_members(error)[:1], error.__cause__, context) if one is not None), None)
+        earlier = next((one for one in (*group_members(error)[:1], error.__cause__, context) if one is not None), None)
         if earlier is None or id(earlier) in seen:
             return error
         error = earlier

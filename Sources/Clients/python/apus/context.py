@@ -19,7 +19,7 @@ from apus.aliases import Duration
 from apus.checkpoints import STEPS_MEMBER, AttemptState, WaitCounter, detach_wait_counts, wait_key
 from apus.codec import current_codec
 from apus.encoding import to_json
-from apus.errors import Stopped, TaskFailed
+from apus.errors import Stopped, TaskFailed, leaf_exceptions
 from apus.limits import MAX_AWAITED, MAX_CHECKPOINT_BYTES, MAX_SIGNAL_NAME_BYTES, MAX_WAIT_SECONDS
 from apus.options import TaskId, as_list, option_to_json
 from apus.progress import LeaseHandle
@@ -309,14 +309,6 @@ def _awaited_key(entry: dict[str, typing.Any]) -> str:
     return wait_key("signal", entry["signal"]) if "signal" in entry else wait_key("task", entry["id"])
 
 
-def _suspensions_in(error: BaseException) -> list[Later]:
-    """Also looks inside exception groups, which `asyncio.TaskGroup` raises. Python 3.10 has them only as a backport."""
-    members = getattr(error, "exceptions", None)
-    if isinstance(members, tuple):
-        return [later for member in members if isinstance(member, BaseException) for later in _suspensions_in(member)]
-    return [error] if isinstance(error, Later) else []
-
-
 #: Discards progress and checkpoints, so that a task function can be called directly.
 NO_ATTEMPT = Context(id="", task_type="", queue="", attempt=0, token="", deadline=math.inf, metadata={}, parents=[])
 active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=NO_ATTEMPT)
@@ -338,8 +330,9 @@ def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
                 raise state.suspension
     except BaseException as error:
         state.is_aborted = True
-        for later in _suspensions_in(error):
-            context._attach_checkpoint(later)
+        for leaf in leaf_exceptions(error):
+            if isinstance(leaf, Later):
+                context._attach_checkpoint(leaf)
         raise
     finally:
         active_step.reset(step_token)

@@ -108,3 +108,13 @@ class TaskFailed(Exception):
 
 class RenamedFailure(Failure):
     """Reports the exception that caused it under another error type."""
+
+
+def leaf_exceptions(error: BaseException) -> list[BaseException]:
+    """The members of nested exception groups, or else the exception itself."""
+    return [leaf for member in group_members(error) for leaf in leaf_exceptions(member)] or [error]
+
+
+def group_members(error: BaseException) -> tuple[BaseException, ...]:
+    """Compares the class by name, because Python 3.10 has it only from a backport."""
+    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()

@@ -15,6 +15,7 @@ import typing
 
 import apus
 from apus.attempts import Waiter, run_attempt
+from apus.errors import leaf_exceptions
 from apus.worker.failure_log import FailedAttempt
 from apus.worker.handler_loops import HandlerLoops
 from apus.worker.job import chunk_task
@@ -114,7 +115,7 @@ class Attempt:
         try:
             yield
         except BaseException as error:
-            if not _ends_attempt(error):
+            if not all(map(_ends_attempt, leaf_exceptions(error))):
                 raise
             self.error = error
         finally:
@@ -129,9 +130,6 @@ class Attempt:
 
 
 def _ends_attempt(error: BaseException) -> bool:
-    members = getattr(error, "exceptions", None)
-    if isinstance(members, tuple):
-        return all(_ends_attempt(member) for member in members if isinstance(member, BaseException))
     return isinstance(error, (Exception, SystemExit, asyncio.CancelledError, apus.Later, apus.Stopped)) and not isinstance(error, NotInMemory)
 
 

@@ -54,8 +54,10 @@ def main(role: str, channel_descriptor: int, page: int, claims: int, supervisor_
                 child.prepare(stack)
             except Exception:  # noqa: BLE001  The supervisor starts another process.
                 log.exception("a lifespan hook has failed")
-                with contextlib.suppress(Exception):
+                try:
                     stack.close()
+                except Exception:  # noqa: BLE001
+                    log.exception("an earlier lifespan hook has failed to clean up")
                 # A normal exit would wait for the threads that the hook has started.
                 exit_now(1, atexit_deadline=time.monotonic() + EXIT_SECONDS)
         channel.send(frames.READY, str(os.getpid()).encode())

@@ -9,10 +9,10 @@ import typing
 
 from apus.context import Later
 from apus.encoding import safe_text, to_json, truncate_middle
-from apus.errors import Failure, NotJSON, Refused, RenamedFailure, Stopped
+from apus.errors import Failure, NotJSON, Refused, RenamedFailure, Stopped, leaf_exceptions
 from apus.limits import MAX_ERROR_BYTES, MAX_NAME_BYTES, MAX_RESULT_BYTES, MAX_RETRY_AFTER_SECONDS
 from apus.logs import log
-from apus.worker.tracebacks import format_error, leaf_exceptions
+from apus.worker.tracebacks import format_error
 
 
 def error_document(type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None) -> dict[str, typing.Any]:

@@ -11,6 +11,7 @@ import types
 
 from apus.attempts import await_result, run_async_attempt, run_attempt
 from apus.encoding import one_line, safe_text, truncate_middle
+from apus.errors import group_members
 from apus.limits import MAX_ERROR_BYTES
 
 _CALLERS = [caller.__code__ for caller in (run_attempt, run_async_attempt, await_result)]
@@ -38,19 +39,9 @@ def format_error(error: BaseException, app: str) -> str:
     if cause is not error:
         head = f"{head} [{one_line(f'{type(cause).__name__}: {safe_text(cause)}', 200).removesuffix(':')}]".lstrip()
     # A group is raised where its members are awaited, which says little.
-    if location := (_group_members(error) and _error_location(cause)) or _error_location(error):
+    if location := (group_members(error) and _error_location(cause)) or _error_location(error):
         head += f"\n  at {location}" + (f", {one_line(app, 128)}" if app.strip() else "")
     return f"{head}\n\n{truncate_middle(_format_traceback(error), MAX_ERROR_BYTES - len(head.encode()) - 2)}"
-
-
-def leaf_exceptions(error: BaseException) -> list[BaseException]:
-    """The members of nested exception groups, or else the exception itself."""
-    return [leaf for member in _group_members(error) for leaf in leaf_exceptions(member)] or [error]
-
-
-def _group_members(error: BaseException) -> tuple[BaseException, ...]:
-    """Compares the class by name, because Python 3.10 has it only from a backport."""
-    return getattr(error, "exceptions", ()) if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__) else ()
 
 
 def _root_cause(error: BaseException) -> BaseException:
@@ -58,7 +49,7 @@ def _root_cause(error: BaseException) -> BaseException:
     seen = {id(error)}
     while True:
         context = None if error.__suppress_context__ else error.__context__
-        earlier = next((one for one in (*_group_members(error)[:1], error.__cause__, context) if one is not None), None)
+        earlier = next((one for one in (*group_members(error)[:1], error.__cause__, context) if one is not None), None)
         if earlier is None or id(earlier) in seen:
             return error
         error = earlier
