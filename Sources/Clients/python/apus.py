@@ -3603,7 +3603,7 @@ class DriverAdapter:
         if not callable(getattr(source, "execute", None)) and not callable(getattr(source, "cursor", None)):
             raise _unsupported(source)
         self._inner, self._module = _find_driver(source)
-        # An unknown object has to be a DB-API cursor, so that `verify_insert` can tell whether it wrote the row.
+        # An unknown object has to be a DB-API cursor, so that `verify_insert` can check that it wrote the row.
         if not self._module and not hasattr(source, "rowcount"):
             raise _unsupported(source)
         self.vendor, self.placeholder = _DRIVERS.get(self._module, ("postgresql", "%s"))
@@ -4054,7 +4054,7 @@ class TaskHandle(TaskReference, typing.Generic[R]):
         return _progress_of(await default_client(AsyncClient).task(self.id))
 
     def cancel(self) -> None:
-        """Cancels the task. If it is running, its worker is told to stop it."""
+        """Cancels the task. If it is running, its worker interrupts the attempt."""
 
         default_client().cancel(self.id)
 
@@ -4291,7 +4291,7 @@ class Operations:
         return await self._request(method, path, current_codec().write_tasks(body, path))
 
     async def cancel(self, id: str) -> None:
-        """Cancels a task. If it is running, its worker is told to stop it."""
+        """Cancels a task. If it is running, its worker interrupts the attempt."""
         await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
 
     async def complete(self, id: TaskId, result: typing.Any = None) -> bool:
@@ -6834,7 +6834,7 @@ class SessionThread(threading.Thread):
         #: Set once the cluster knows the types of all sessions.
         self.registered = registered
         self.stop_at = math.inf
-        #: Why it ended, unless it was told to.
+        #: The error that ended the thread. None after an orderly stop.
         self.error: BaseException | None = None
         self.has_unfinished_jobs = False
         self._wake: collections.abc.Callable[[], object] = lambda: None

@@ -36,7 +36,7 @@ class DriverAdapter:
         if not callable(getattr(source, "execute", None)) and not callable(getattr(source, "cursor", None)):
             raise _unsupported(source)
         self._inner, self._module = _find_driver(source)
-        # An unknown object has to be a DB-API cursor, so that `verify_insert` can tell whether it wrote the row.
+        # An unknown object has to be a DB-API cursor, so that `verify_insert` can check that it wrote the row.
         if not self._module and not hasattr(source, "rowcount"):
             raise _unsupported(source)
         self.vendor, self.placeholder = _DRIVERS.get(self._module, ("postgresql", "%s"))

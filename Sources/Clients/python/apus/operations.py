@@ -166,7 +166,7 @@ class Operations:
         return await self._request(method, path, current_codec().write_tasks(body, path))
 
     async def cancel(self, id: str) -> None:
-        """Cancels a task. If it is running, its worker is told to stop it."""
+        """Cancels a task. If it is running, its worker interrupts the attempt."""
         await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
 
     async def complete(self, id: TaskId, result: typing.Any = None) -> bool:

@@ -23,7 +23,7 @@ from apus.outbox import Table
 Connect = collections.abc.Callable[[], typing.Any]
 
 _MAX_CONNECT_SECONDS = 10
-#: Once the relay is told to stop, the database gets this long to finish the current operation.
+#: After a stop request, the database gets this long to finish the current operation.
 _STOP_TIMEOUT_SECONDS = 2
 _WATCHDOG_INTERVAL_SECONDS = 0.25
 #: Parameters of SQLAlchemy URLs that configure asyncpg or SQLAlchemy itself. libpq would reject them.

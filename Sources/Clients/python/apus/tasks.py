@@ -80,7 +80,7 @@ class TaskHandle(TaskReference, typing.Generic[R]):
         return _progress_of(await default_client(AsyncClient).task(self.id))
 
     def cancel(self) -> None:
-        """Cancels the task. If it is running, its worker is told to stop it."""
+        """Cancels the task. If it is running, its worker interrupts the attempt."""
         from apus.client import default_client
 
         default_client().cancel(self.id)

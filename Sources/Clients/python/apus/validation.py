@@ -49,7 +49,7 @@ def find_problems(declaration: Declaration) -> collections.abc.Iterator[str]:
             yield f"{subject}: no name can be derived from the task type: set name="
             continue
         if isinstance(zone := schedule.get("time_zone"), str) and not _zone_exists(zone):
-            # On a machine without a time zone database, as in some container images, only a node can tell.
+            # On a machine without a time zone database, as in some container images, only a node can validate the name.
             if zoneinfo.available_timezones():
                 yield f"{subject}: time_zone: there is no time zone {zone!r}: use a name such as Europe/Zurich"
             schedule = schedule | {"time_zone": "UTC"}  # noqa: PLW2901

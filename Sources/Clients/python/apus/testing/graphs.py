@@ -103,8 +103,8 @@ class Graph:
         elif name == "callback_url":
             raise NotInMemory("callback_url")
         elif name in OCCASIONS:
-            if reader.a(dict, value, place, "an object") and (errand := self._deferred_task(value, place)):
-                self.callbacks[name] = errand
+            if reader.a(dict, value, place, "an object") and (callback := self._deferred_task(value, place)):
+                self.callbacks[name] = callback
         elif reader.a(list, value, place, "an array of tasks"):
             self._read_steps(value, place, is_chain=name == "chain")
 

@@ -23,7 +23,7 @@ class RouteBase:
 
     def __init__(self, ledger: WaitingLedger, stop: collections.abc.Callable[[Task], None]) -> None:
         self.ledger = ledger
-        #: Tells a running handler that its task was cancelled.
+        #: Notifies a running handler that its task was cancelled.
         self.stop = stop
         self.workflows = Workflows(ledger)
         self.schedules = Schedules(ledger, self.defaults)

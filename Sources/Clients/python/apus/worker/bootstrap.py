@@ -23,7 +23,7 @@ from apus.worker.async_child import AsyncChild
 from apus.worker.child import SyncChild
 from apus.worker.claims import Claims
 from apus.worker.exiting import exit_now
-from apus.worker.settings import ASYNC, SYNC, TEMPLATE, Application, Settings, TaskGroup
+from apus.worker.settings import ASYNC, SYNC, TEMPLATE, Application, Settings, TypeGroup
 from apus.worker.shared_page import SharedPage
 from apus.worker.startup import describe_skipped_hooks, scheduled_types
 from apus.worker.timing import EXIT_SECONDS
@@ -81,14 +81,14 @@ def _import_application(channel: frames.ChildChannel, settings: Settings, *, is_
     return True
 
 
-def _task_groups() -> list[TaskGroup]:
+def _task_groups() -> list[TypeGroup]:
     """One group for the functions that get a process each, one for those that share the async process, and one for each chunk function."""
-    groups: dict[str, TaskGroup] = {}
+    groups: dict[str, TypeGroup] = {}
     for name, definition in sorted(default_registry.definitions.items()):
         role = ASYNC if definition.is_async or definition.runs == "thread" else SYNC
         # The role is part of a chunk's suffix, because a reload may change it.
         suffix = f".{zlib.crc32(f'{role}{definition.name}'.encode()):08x}" if definition.chunk else ".async" if role == ASYNC else ""
-        empty = TaskGroup(suffix=suffix, role=role, task_types=[], chunk=definition.chunk or 0, chunk_seconds=definition.within)
+        empty = TypeGroup(suffix=suffix, role=role, task_types=[], chunk=definition.chunk or 0, chunk_seconds=definition.within)
         groups.setdefault(suffix, empty)["task_types"].append(name)
     return list(groups.values())
 

@@ -49,7 +49,7 @@ class Child(ProcessLocal, abc.ABC):
 
     def handle_signal(self, *_: typing.Any) -> None:
         if os.getppid() != self.supervisor_pid:
-            # Nobody is left to report outcomes.
+            # The supervisor has died, so no outcome could be reported.
             os.killpg(0, signal.SIGKILL)
 
     def job_environment(self, progress: ProgressSink) -> JobEnvironment:

@@ -22,7 +22,7 @@ from apus.worker.session import LINGER_SECONDS, Attempt, LeaseSession, SessionCo
 from apus.worker.settings import ASYNC, SYNC
 from apus.worker.timing import TICK_SECONDS
 
-#: How long a function may keep running after it was told to stop, before its process is killed.
+#: How long a function may keep running after a stop request, before its process is killed.
 KILL_AFTER_SECONDS = 5
 #: Replaced async processes that may still be finishing tasks. At this limit the current one stays in use.
 _MAX_RETIRING_ASYNC = 4
@@ -168,7 +168,7 @@ class ProcessSession(LeaseSession):
             # Other tasks in the async process may finish first, unless they are blocked, too.
             may_kill = self.role == SYNC or process.page.is_blocked or all(other in stuck for other in self.attempts_of(process))
             if attempt.overdue_ticks == limit:
-                log.error("%s is still running %d s after it was told to stop (%s): its process is killed%s",
+                log.error("%s is still running %d s after its attempt was stopped (%s): its process is killed%s",
                           attempt.name, KILL_AFTER_SECONDS, attempt.stop_reason, "" if may_kill else " once its other tasks have finished")
             if may_kill and process.killed_at == math.inf:
                 self.retire(process)
@@ -306,7 +306,7 @@ class AsyncSession(ProcessSession):
     def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
         super().__init__(config, nodes, table, on_import_failure)
         #: The process that should be replaced as soon as fewer are retiring.
-        self._worn: Process | None = None
+        self._pending_replacement: Process | None = None
 
     @property
     def capacity(self) -> int:
@@ -349,14 +349,14 @@ class AsyncSession(ProcessSession):
 
     def handle_exit(self, process: Process, reason: str) -> None:
         super().handle_exit(process, reason)
-        if self._worn in self.processes and self._worn:
-            self._replace(self._worn)
+        if self._pending_replacement and self._pending_replacement in self.processes:
+            self._replace(self._pending_replacement)
 
     def _replace(self, process: Process) -> None:
         if process.is_retiring:
             return
         if sum(other.is_retiring and other.channel.is_open for other in self.processes) >= _MAX_RETIRING_ASYNC:
-            self._worn = process
+            self._pending_replacement = process
             return
         self.retire(process)
         self.start_missing_processes()

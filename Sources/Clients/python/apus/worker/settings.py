@@ -1,4 +1,4 @@
-"""What the supervisor and its children tell each other at startup."""
+"""The data that the supervisor and its children exchange at startup."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Settings:
     app: str = ""
 
 
-class TaskGroup(typing.TypedDict):
+class TypeGroup(typing.TypedDict):
     """Task types that share slots, and so one lease session."""
 
     #: Appended to the worker's name.
@@ -47,7 +47,7 @@ class TaskGroup(typing.TypedDict):
 class Application(typing.TypedDict):
     """What the imported modules define."""
 
-    groups: list[TaskGroup]
+    groups: list[TypeGroup]
     scheduled_types: list[str]
     #: What makes it unsafe to fork the process.
     fork_hazards: list[str]

@@ -15,7 +15,7 @@ _STOP_REASONS = ("", "cancelled", "timeout", "lost", "shutdown")
 
 
 class SharedPage:
-    """For data that nobody waits for: a write costs no system call, and it survives the child's death.
+    """For data that needs no notification: a write costs no system call, and it survives the child's death.
 
     The supervisor writes which job must stop. The child writes its progress, and the outcomes of a batch that it has not sent yet.
     Checksums detect a read during a write.

@@ -23,7 +23,7 @@ from apus.worker.process_sessions import KILL_AFTER_SECONDS, AsyncSession, Proce
 from apus.worker.processes import Process, ProcessTable
 from apus.worker.reload import SourceWatcher
 from apus.worker.session import SessionConfig, close_sessions
-from apus.worker.settings import ASYNC, TEMPLATE, Application, Settings, TaskGroup
+from apus.worker.settings import ASYNC, TEMPLATE, Application, Settings, TypeGroup
 from apus.worker.startup import sanitize_worker_name, warn_of_undeclared_schedules
 from apus.worker.timing import DRAINING_MESSAGE, EXIT_ALL_STUCK, FINAL_REQUEST_SECONDS, TICK_SECONDS
 
@@ -138,7 +138,7 @@ class Supervisor:
         if application["skipped_hooks"]:
             log.info("%s", application["skipped_hooks"])
 
-    def _activate(self, group: TaskGroup) -> None:
+    def _activate(self, group: TypeGroup) -> None:
         settings, is_async = self.settings, group["role"] == ASYNC
         config = SessionConfig(
             f"{self.name}{group['suffix']}", group["task_types"], settings.queues,

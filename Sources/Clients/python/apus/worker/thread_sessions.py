@@ -134,7 +134,7 @@ class SessionThread(threading.Thread):
         #: Set once the cluster knows the types of all sessions.
         self.registered = registered
         self.stop_at = math.inf
-        #: Why it ended, unless it was told to.
+        #: The error that ended the thread. None after an orderly stop.
         self.error: BaseException | None = None
         self.has_unfinished_jobs = False
         self._wake: collections.abc.Callable[[], object] = lambda: None
