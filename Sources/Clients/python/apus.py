@@ -6472,13 +6472,15 @@ class LeaseSession(abc.ABC):
         """Returns False if no node responded."""
         outcomes = self.reporter.take_batch()
         capacity = 0 if self.is_draining else max(0, self.capacity)
-        wait = 0 if self.last_response_at < 0 else 1 if outcomes or self.is_draining else 20 if capacity else 5
+        # Abandoning a request may cancel the recording of its outcomes, so one that offers no capacity returns at once instead.
+        is_immediate = self.last_response_at < 0 or bool(outcomes) and not capacity
+        wait = 0 if is_immediate else 1 if outcomes or self.is_draining else 20 if capacity else 5
         holding = self._held_leases()
         body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
         self.reporter.hold(time.monotonic())
-        self._is_polling_without_capacity = not capacity and not self.is_draining and not self.reporter.leases
+        self._is_polling_without_capacity = not (capacity or self.is_draining or outcomes or self.reporter.leases)
         try:
             response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
         except Refused as error:
