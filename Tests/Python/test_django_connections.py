@@ -8,7 +8,7 @@ from conftest import until
 from django_projects import postgres_database, postgres_fixture, project_fixture  # noqa: F401
 
 TASKS = """
-    import asyncio
+    import asyncio, os
     import apus
     import apus.django
     from asgiref.sync import sync_to_async
@@ -73,7 +73,8 @@ TASKS = """
             apus.step("act", act, action)
 
     def report(task_result, **_):
-        print("finished", task_result.id, task_result.status, flush=True)
+        # One write, because `print` interleaves the output of threads.
+        os.write(1, f"finished {task_result.id} {task_result.status}\\n".encode())
 
     signals.task_finished.connect(report)
 """
