@@ -16,7 +16,7 @@ import subprocess
 
 from machines import BINARY, PROJECT, until
 
-MANUAL = PROJECT / "Sources/Apus/Documentation.docc/BehindAProxy.md"
+MANUAL = PROJECT / "Sources/Apus/Documentation.docc/Production.md"
 HOST = "queue.example.com"
 LOGIN = "apus:secret"
 

@@ -18,7 +18,7 @@ import Testing
     /// The table of the manual: for each route, the words of its first column.
     private func documentedRoutes() throws -> [(route: String, takes: String)] {
         let page = URL(filePath: #filePath).deletingLastPathComponent()
-            .appending(path: "../../Sources/Apus/Documentation.docc/Tokens.md").standardized
+            .appending(path: "../../Sources/Apus/Documentation.docc/Security.md").standardized
         let text = try String(contentsOf: page, encoding: .utf8)
         let table = try #require(text.split(separator: "\n\n").first { $0.hasPrefix("| takes | routes |") })
         return table.split(separator: "\n").flatMap { line in

@@ -7,7 +7,15 @@ extension ProcessTests {
     }
 
     @Suite struct DocumentedCommands {
-        @Test func workAsPrinted() async throws { try await runCommands(of: Manual.pages.filter { $0 != "README.md" }) }
+        /// `APUS_TEST_PAGES=Tasks,Queues` runs only those pages.
+        @Test func workAsPrinted() async throws {
+            let selected = ProcessInfo.processInfo.environment["APUS_TEST_PAGES"]?.split(separator: ",")
+            let pages = Manual.pages.filter { page in
+                page != "README.md" && (selected?.contains { page.hasSuffix("/\($0).md") } ?? true)
+            }
+            try #require(!pages.isEmpty, "APUS_TEST_PAGES names no page of the manual")
+            try await runCommands(of: pages)
+        }
     }
 }
 

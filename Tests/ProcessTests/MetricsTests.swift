@@ -19,7 +19,7 @@ extension ProcessTests {
         }
 
         private static func rows() throws -> [String: Row] {
-            let text = try Manual.text(of: "Sources/Apus/Documentation.docc/Metrics.md")
+            let text = try Manual.text(of: "Sources/Apus/Documentation.docc/Monitoring.md")
             var rows: [String: Row] = [:]
             for match in text.matches(of: /(?m)^\| `(\w+)` \| (counter|gauge|histogram) \| ([^|]*)\|/) {
                 let words = match.output.3.matches(of: /`([^`]+)`/).map { String($0.output.1) }

@@ -19,7 +19,7 @@ from conftest import BINARY, PROJECT, Program, free_port, until
 from pki import Authority
 
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("APUS_") and name != "SSL_CERT_FILE"}
-MANUAL = (PROJECT / "Sources/Apus/Documentation.docc/TLS.md").read_text()
+MANUAL = (PROJECT / "Sources/Apus/Documentation.docc/Security.md").read_text()
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// The metrics of this node. `Metrics.md` of the manual has them in a table, which a test compares.
+/// The metrics of this node. `Monitoring.md` of the manual has them in a table, which a test compares.
 extension NodeService {
     func metrics() async -> [Metric] {
         var figures = await actors.queue.figures()

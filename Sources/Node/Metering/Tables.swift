@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 
 extension OwnedQueue {
-    /// All tables of this node that clients, peers or time can fill, ascending by name. `Metrics.md` of the manual says what they are.
+    /// All tables of this node that clients, peers or time can fill, ascending by name. `Monitoring.md` of the manual says what they are.
     var tables: [TableFigure] {
         let actors = node.colleagues
         let meter = node.meters.onLoop.tasks

@@ -6,7 +6,7 @@ import ApusViews
 import DequeModule
 import Synchronization
 
-/// Keeps this node's history and its register: see `Past.md` of the manual.
+/// Keeps this node's history and its register: see `Monitoring.md` of the manual.
 ///
 /// What entries say waits here until they are committed, and is given up if their copy is replaced before that.
 /// - The history counts an entry only in the process that has decided it. So a takeover counts nothing twice.

@@ -9,7 +9,7 @@ import Foundation
 /// | `text` | only to be read |
 /// | `nginx`, `haproxy`, `vcl` | a configuration, which `Tests/Field` runs |
 ///
-/// The comment `<!-- not run: REASON -->` before a block leaves it out. `<!-- goes on -->` says that its command, as in a terminal of
+/// The comment `<!-- not run: REASON -->` before a block leaves it out. `<!-- background -->` says that its command, as in a terminal of
 /// its own, runs beside those that follow.
 struct ManualPage {
     struct Step {
@@ -41,7 +41,7 @@ struct ManualPage {
                 block = Block(start: index + 2, language: line.dropFirst(3))
             } else if let match = line.wholeMatch(of: /<!-- not run: (.+) -->/) {
                 reason = match.output.1
-            } else if line == "<!-- goes on -->" {
+            } else if line == "<!-- background -->" {
                 isGoingOn = true
             }
         }
