@@ -49,12 +49,20 @@ final class RequestMeter: Sendable {
         }
         let took = Histogram(
             bounds: Self.bounds, counts: times.map(\.total), sum: Double(nanoseconds.total) / 1e9)
+        let rejections = refusals.map {
+            Metric.Series([.init("code", "\($0.status)")], .number(Double($0.count.total)))
+        }
         return [
-            Metric("apus_http_requests_total", .counter, "Requests that this node has answered.", series),
-            .histogram("apus_http_request_seconds", "How long that took, but for those that asked to wait.", took),
             Metric(
-                "apus_http_refusals_total", .counter, "Requests that were refused for their token, or for having none.",
-                refusals.map { Metric.Series([.init("code", "\($0.status)")], .number(Double($0.count.total))) }),
+                "apus_http_requests_total", .counter,
+                "HTTP requests handled by this node, by operation and status class.", series),
+            .histogram(
+                "apus_http_request_seconds", "Duration of HTTP requests in seconds, excluding long polls.", took),
+            Metric(
+                "apus_http_rejections_total", .counter,
+                "HTTP requests rejected because of a missing, invalid, insufficient or rate-limited API token.",
+                rejections),
+            Metric("apus_http_refusals_total", .counter, "Deprecated alias of apus_http_rejections_total.", rejections),
         ]
     }
 }

@@ -10,8 +10,10 @@ enum OpenAPI {
         "openapi": "3.1.0",
         "info": [
             "title": "Apus", "version": "1",
-            "description": "A distributed task queue without a broker. Any node answers every request.",
+            "description": "A distributed task queue without a broker. You can send any request to any node.",
         ],
+        "tags": .array(
+            Route.Section.allCases.map { ["name": .string($0.rawValue), "description": .string($0.summary)] }),
         "paths": .object(paths),
         "components": ["schemas": .object(Schemas.all), "securitySchemes": ["token": token]],
     ]
@@ -19,13 +21,13 @@ enum OpenAPI {
     private static let token: JSONValue = [
         "type": "http", "scheme": "bearer",
         "description":
-            "Made by `apus token add`. A node needs none unless it was told to, or its cluster requires tokens.",
+            "An API token, created with `apus tokens create`. Required only if the node or its cluster requires tokens.",
     ]
 
     private static let timing: JSONValue = [
         "schema": ["type": "string", "examples": ["work;dur=4.5, age;dur=120.0"]],
         "description":
-            "Milliseconds. work: how long the answer took to make. age: how long before this request that began.",
+            "Durations in milliseconds. `work` is the time taken to build the response. `age` is how long ago a cached response was built.",
     ]
 
     private static let paths: [String: JSONValue] = {
@@ -43,9 +45,14 @@ enum OpenAPI {
         let isAlias = path != route.path
         var members: [String: JSONValue] = [
             "operationId": .string(operation.id + (isAlias ? "Alias" : "")),
-            "summary": .string(isAlias ? "The same as \(route.path)." : operation.summary),
+            "summary": .string(isAlias ? "Alias of \(route.path)." : operation.summary),
+            "tags": [.string(route.section.rawValue)],
             "responses": .object(responses(of: route)),
         ]
+        if let successor = route.replacedBy {
+            members["deprecated"] = true
+            members["description"] = .string("Deprecated. Use \(route.method.rawValue) \(successor) instead.")
+        }
         if route.scope != .none {
             // Any one of these is enough. The empty one stands for nodes that want no token.
             let scopes: [JSONValue] = route.scope.holders.names.map { ["token": [.string($0)]] }
@@ -55,7 +62,9 @@ enum OpenAPI {
         if let body = operation.body {
             var content: [String: JSONValue] = ["application/json": ["schema": Schemas.reference(body)]]
             if operation.takesLines {
-                content["application/x-ndjson"] = ["schema": ["type": "string", "description": "One object a line."]]
+                content["application/x-ndjson"] = [
+                    "schema": ["type": "string", "description": "One JSON object per line."]
+                ]
             }
             members["requestBody"] = ["required": .bool(!operation.isBodyOptional), "content": .object(content)]
         } else if operation.takesBytes {
@@ -90,7 +99,7 @@ enum OpenAPI {
             responses[String(answer.status)] = .object(response)
         }
         for kind in operation.problems + refusals { responses[String(kind.status.code)] = problem(kind.title) }
-        responses["default"] = problem("Any other problem.")
+        responses["default"] = problem("Any other error.")
         return responses
     }
 

@@ -12,6 +12,9 @@ struct Route: Sendable {
     /// It has no default, so that nobody forgets to think of it.
     let scope: Scope
     var patterns = PatternCheck.refusal
+    /// If set, this route is deprecated in favor of that path. It keeps working and stays in the OpenAPI document,
+    /// because generated clients depend on its operation ID.
+    var replacedBy: String?
     let operation: Operation
     let handler: @Sendable (API, APIRequest) async throws -> Response
 }
