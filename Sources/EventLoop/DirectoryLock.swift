@@ -38,8 +38,8 @@ public final class DirectoryLock: Sendable {
         public let holder: Int32?
 
         public var description: String {
-            let who = holder.map { "the process with pid \($0)" } ?? "another process"
-            return "\(directory) is in use by \(who): stop it, or give this node a directory of its own"
+            let who = holder.map { "process \($0)" } ?? "another process"
+            return "\(directory) is in use by \(who); stop that process, or give this node its own data directory"
         }
     }
 

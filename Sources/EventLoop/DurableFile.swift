@@ -47,8 +47,8 @@ public enum DurableFile {
     /// To make a file shorter gives room back: not if it has the right length.
     private static func cut(_ descriptor: Int32, to length: Int, path: String) throws(SystemError) {
         var status = stat()
-        try call("look at \(path)") { fstat(descriptor, &status) }
-        if status.st_size > length { try call("cut \(path)") { ftruncate(descriptor, off_t(length)) } }
+        try call("stat \(path)") { fstat(descriptor, &status) }
+        if status.st_size > length { try call("truncate \(path)") { ftruncate(descriptor, off_t(length)) } }
     }
 
     /// Best effort: a disk that is full now may have room when it matters.
@@ -79,7 +79,7 @@ public enum DurableFile {
             }
             guard bytes.count + count <= limit else {
                 throw SystemError(
-                    operation: "read \(path)", code: EFBIG, advice: "at most \(limit) bytes were expected")
+                    operation: "read \(path)", code: EFBIG, advice: "the size limit is \(limit) bytes")
             }
             bytes += chunk[..<count]
         }

@@ -83,7 +83,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
             try check(uv_loop_init(uv), "create an event loop")
             let result = uv_async_init(uv, wake) { handle in EventLoop.of(handle).beginTurn() }
             if result < 0 { uv_loop_close(uv) }
-            try check(result, "create the wake-up of an event loop")
+            try check(result, "create the wakeup handle of an event loop")
         } catch {
             Self.release(uv, wake, beforeWait, afterWait, noWait, pulse)
             throw error
@@ -159,7 +159,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// loop.
     public func observePauses(longerThan threshold: Duration, _ report: @escaping @Sendable (Duration) -> Void) {
         assertCurrent()
-        precondition(threshold > Self.heartbeat, "A wait of a heartbeat's length is no pause.")
+        precondition(threshold > Self.heartbeat, "The pause threshold must be longer than the heartbeat interval.")
         pauseObserver = (threshold, report)
         lastSign = LoopClock.boottime()
     }
@@ -182,7 +182,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// Whether the shutdown has begun, so that nothing new can be opened. Only on the loop.
     public var isShuttingDown: Bool { isClosing }
 
-    func assertCurrent() { precondition(isCurrent, "Only on the loop: hand the call over with `execute`.") }
+    func assertCurrent() { precondition(isCurrent, "Must be called on the event loop: use `execute`.") }
 
     /// Called first by every callback of libuv.
     func beginTurn() {
@@ -238,7 +238,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// Starts the thread. Once.
     public func start() {
         lifecycle.withLock { state in
-            guard case .idle(let waiters) = state else { preconditionFailure("A loop is started once.") }
+            guard case .idle(let waiters) = state else { preconditionFailure("The event loop was already started.") }
             state = .running(waiters)
         }
         var attributes = pthread_attr_t()
@@ -252,7 +252,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
                 return nil
             }, Unmanaged.passRetained(self).toOpaque())
         pthread_attr_destroy(&attributes)
-        precondition(result == 0, "The system refused a thread for the event loop: errno \(result).")
+        precondition(result == 0, "Cannot create a thread for the event loop: errno \(result).")
     }
 
     /// Shuts the loop down; returns when it is closed. From any thread but the loop's; repeated calls wait for the
@@ -263,7 +263,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     /// `shutdown`, blocking.
     public func stop() {
-        precondition(!isCurrent, "The loop cannot wait for its own end.")
+        precondition(!isCurrent, "The event loop cannot wait for its own shutdown.")
         let semaphore = DispatchSemaphore(value: 0)
         beginShutdown { semaphore.signal() }
         semaphore.wait()
@@ -273,7 +273,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         enum Next { case begin, wait, done }
         let next: Next = lifecycle.withLock { state in
             switch state {
-            case .idle: preconditionFailure("A loop is started before it is shut down.")
+            case .idle: preconditionFailure("The event loop must be started before it is shut down.")
             case .running(let waiters):
                 state = .closing(waiters + [done])
                 return .begin
@@ -375,13 +375,13 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     /// The one to which a loop of libuv belongs.
     static func running(_ uv: UnsafeMutablePointer<uv_loop_t>) -> EventLoop {
-        guard let data = uv.pointee.data else { preconditionFailure("a loop of libuv that is not ours") }
+        guard let data = uv.pointee.data else { preconditionFailure("The libuv loop does not belong to an EventLoop.") }
         return Unmanaged<EventLoop>.fromOpaque(data).takeUnretainedValue()
     }
 
     private static func of(_ pointer: UnsafeMutablePointer<some Any>?) -> EventLoop {
         guard let pointer, let data = uv_handle_get_data(handle(pointer)) else {
-            preconditionFailure("libuv called back without its handle")
+            preconditionFailure("A libuv callback has no handle.")
         }
         return Unmanaged<EventLoop>.fromOpaque(data).takeUnretainedValue()
     }

@@ -15,7 +15,7 @@ final class LoopSerialExecutor: SerialExecutor {
     func isIsolatingCurrentContext() -> Bool? { queue.isCurrent }
 
     func checkIsolated() {
-        precondition(queue.isCurrent, "This actor lives on its node's event loop, and the caller is on another thread.")
+        precondition(queue.isCurrent, "This actor must be called on its node's event loop.")
     }
 }
 

@@ -18,7 +18,10 @@ public struct OpenFiles: Hashable, Sendable {
 
     /// For a sentence about a limit that was met.
     public static var advice: String {
-        "this process may have \(current.limit) files open: raise `ulimit -n` (systemd: LimitNOFILE=, containers: --ulimit nofile=)"
+        """
+        this process is limited to \(current.limit) open files; raise `ulimit -n` (systemd: LimitNOFILE=, \
+        containers: --ulimit nofile=)
+        """
     }
 
     /// As it is now.

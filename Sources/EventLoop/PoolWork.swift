@@ -29,7 +29,7 @@ extension EventLoop {
     ) {
         assertCurrent()
         guard !isShuttingDown else {
-            return execute { completion(.failure(SystemError(operation: "look up \(host)", code: ESHUTDOWN))) }
+            return execute { completion(.failure(SystemError(operation: "resolve \(host)", code: ESHUTDOWN))) }
         }
         Lookup(host, loop: self, completion).start(on: uv)
     }
@@ -115,6 +115,6 @@ private final class Lookup {
 
     private func failure(_ code: Int32) -> SystemError {
         SystemError(
-            operation: "look up \(host)", code: -code, advice: "is the name right, and does this machine resolve it?")
+            operation: "resolve \(host)", code: -code, advice: "check the host name and this machine's DNS settings")
     }
 }

@@ -23,7 +23,7 @@ public enum SettingFile {
         let count = Int(fread(&bytes, 1, numericCast(mostBytes + 1), file))
         guard ferror(file) == 0 else { throw Unreadable(description: String(cString: strerror(errno))) }
         guard count <= mostBytes else {
-            throw Unreadable(description: "it has more than \(mostBytes) bytes", isTooLarge: true)
+            throw Unreadable(description: "the file is larger than \(mostBytes) bytes", isTooLarge: true)
         }
         return Array(bytes[..<count])
     }

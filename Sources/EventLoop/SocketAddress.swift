@@ -17,8 +17,8 @@ enum SocketAddress {
         }
         guard result == 0 else {
             throw SystemError(
-                operation: "use the address \(address)", code: -result,
-                advice: "an IPv4 or IPv6 address in digits is expected here")
+                operation: "parse the address \(address)", code: -result,
+                advice: "expected a numeric IPv4 or IPv6 address")
         }
         return storage
     }
@@ -67,7 +67,7 @@ func socketName(
         pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { ask($0, &length) }
     }
     guard result >= 0, let name = SocketAddress.decode(storage) else {
-        throw SystemError(operation: "ask for the address of a socket", code: result < 0 ? -result : EAFNOSUPPORT)
+        throw SystemError(operation: "get the address of a socket", code: result < 0 ? -result : EAFNOSUPPORT)
     }
     return name
 }

@@ -96,7 +96,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         tcp.pointee.data = Unmanaged.passRetained(self).toOpaque()
         self.tcp = tcp
         hook = loop.addShutdownHook { [unowned self] in
-            fail(SystemError(operation: "keep a connection", code: ESHUTDOWN))
+            fail(SystemError(operation: "keep a connection open", code: ESHUTDOWN))
         }
         return tcp
     }

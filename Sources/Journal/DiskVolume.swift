@@ -53,7 +53,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     }
 
     public func performNow(_ operations: [FileOperation]) throws(SystemError) {
-        precondition(!isBusy, "Once the loop runs use `perform`.")
+        precondition(!isBusy, "Use `perform` once the event loop is running.")
         for operation in operations { try files.perform(operation) }
     }
 
@@ -66,7 +66,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     public func replace(
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {
-        guard let store else { preconditionFailure("This volume was made without a loop.") }
+        guard let store else { preconditionFailure("This volume was created without an event loop.") }
         store.replaceFile(files.path(name), with: bytes, completion: completion)
     }
 
@@ -74,7 +74,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         _ name: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
     ) {
-        guard let loop else { preconditionFailure("This volume was made without a loop.") }
+        guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         let path = files.path(name)
         loop.offload {
             Result { () throws(SystemError) in try FolderFiles.read(path, from: offset, count: count) }
@@ -84,7 +84,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     }
 
     public func room(completion: @escaping @Sendable (Int?) -> Void) {
-        guard let loop else { preconditionFailure("This volume was made without a loop.") }
+        guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         loop.offload { [files] in
             Result { () throws(SystemError) in try files.room() }
         } completion: {
@@ -97,7 +97,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     ) {
         guard isBusy else { return start(operations, completion) }
         guard waiting.count < Limits.volumeCalls else {
-            let error = SystemError(operation: "write in \(folder)", code: EBUSY)
+            let error = SystemError(operation: "write to \(folder)", code: EBUSY)
             loop?.execute { completion(.failure(FileFailure(index: 0, error: error))) }
             return
         }
@@ -105,7 +105,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     }
 
     private func start(_ operations: [FileOperation], _ completion: @escaping Completion) {
-        guard let loop else { preconditionFailure("This volume was made without a loop.") }
+        guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         isBusy = true
         if startByRing(operations, completion) { return }
         // How far the work came is part of its result: `offload` fails by itself only if it never began.

@@ -63,7 +63,7 @@ final class FolderFiles: @unchecked Sendable {
             var type = Int32(entry.pointee.d_type)
             if type == Int32(DT_UNKNOWN) {
                 var status = stat()
-                try DurableFile.call("look at \(path(name))") { lstat(path(name), &status) }
+                try DurableFile.call("stat \(path(name))") { lstat(path(name), &status) }
                 type = status.st_mode & S_IFMT == S_IFREG ? Int32(DT_REG) : Int32(DT_DIR)
             }
             if type == Int32(DT_REG) { names.append(name) }
@@ -75,7 +75,7 @@ final class FolderFiles: @unchecked Sendable {
         return try Self.withFile(path) { descriptor, length throws(SystemError) in
             guard length <= limit else {
                 throw SystemError(
-                    operation: "read \(path)", code: EFBIG, advice: "at most \(limit) bytes were expected")
+                    operation: "read \(path)", code: EFBIG, advice: "the size limit is \(limit) bytes")
             }
             return try Self.read(path, descriptor, from: 0, count: length)
         }
@@ -99,7 +99,7 @@ final class FolderFiles: @unchecked Sendable {
         }
         defer { close(descriptor) }
         var status = stat()
-        try DurableFile.call("look at \(path)") { fstat(descriptor, &status) }
+        try DurableFile.call("stat \(path)") { fstat(descriptor, &status) }
         return try body(descriptor, Int(status.st_size))
     }
 
@@ -176,7 +176,7 @@ final class FolderFiles: @unchecked Sendable {
         let margin = min(Limits.volumeMargin, room / 16)
         guard let left = calls.room(descriptor), left < room + margin else { return }
         throw SystemError(
-            operation: "reserve \(room) bytes for \(path)", code: ENOSPC, advice: "\(left) bytes are left")
+            operation: "reserve \(room) bytes for \(path)", code: ENOSPC, advice: "only \(left) bytes are free")
     }
 
     /// Throws if a file of so many bytes would find no room now.
@@ -218,7 +218,7 @@ final class FolderFiles: @unchecked Sendable {
         if padded?.name == name { padded = nil }
         let descriptor = try descriptor(of: name)
         var before = stat()
-        try call("look at \(path(name))") { fstat(descriptor, &before) }
+        try call("stat \(path(name))") { fstat(descriptor, &before) }
         try call("truncate \(path(name))") { ftruncate(descriptor, off_t(length)) }
         let room = Int(before.st_blocks) * 512
         // Dropped: the journal counts on no room in a file that was cut.

@@ -119,18 +119,18 @@ enum GroupCodec {
         _ file: UnsafeRawBufferPointer, at offset: Int, place: Place, checkingBody: Bool = true
     ) throws(Flaw) -> Header {
         guard file.count - offset >= headerBytes else {
-            throw Flaw(reason: "the file ends within the header of a group")
+            throw Flaw(reason: "the file ends inside a record group header")
         }
-        guard file.integer(at: offset) == magic else { throw Flaw(reason: "no group begins here") }
+        guard file.integer(at: offset) == magic else { throw Flaw(reason: "expected the start of a record group") }
         var checksum = place.checksum(offset)
         checksum.update(file.slice(offset + 8..<offset + headerBytes))
         guard file.integer(at: offset + 4) == checksum.value else {
-            throw Flaw(reason: "the checksum of a group's header is wrong")
+            throw Flaw(reason: "checksum mismatch in a record group header")
         }
         // From here on the header is what was written: the fields can be trusted, but not that this version knows them.
         let length = Int(file.integer(at: offset + 12, as: UInt32.self))
         guard let kind = Kind(rawValue: file.integer(at: offset + 16)) else {
-            throw Flaw(reason: "a group is of an unknown kind", isTearable: false)
+            throw Flaw(reason: "unknown record group type", isTearable: false)
         }
         let durable = file.integer(at: offset + 32, as: UInt64.self)
         let header = Header(
@@ -141,14 +141,14 @@ enum GroupCodec {
         guard length <= bodyBytes, header.count <= length / recordHeaderBytes,
             header.durable <= JournalPosition(segment: place.segment, offset: offset)
         else {
-            throw Flaw(reason: "the header of a group contradicts itself", isTearable: false)
+            throw Flaw(reason: "inconsistent record group header", isTearable: false)
         }
         let end = header.end(from: offset)
-        guard end <= file.count else { throw Flaw(reason: "the file ends within a group", header: header) }
+        guard end <= file.count else { throw Flaw(reason: "the file ends inside a record group", header: header) }
         guard
             !checkingBody
                 || CRC32C.of(file.slice(offset + headerBytes..<end)) == file.integer(at: offset + 8)
-        else { throw Flaw(reason: "the checksum of a group's body is wrong", header: header) }
+        else { throw Flaw(reason: "checksum mismatch in a record group", header: header) }
         return header
     }
 
@@ -179,13 +179,15 @@ enum GroupCodec {
             checksum.update(file.slice(range))
             guard file.integer(at: position + 4) == checksum.value else {
                 throw Flaw(
-                    reason: "the checksum of a record is wrong in a group whose checksum is right", isTearable: false)
+                    reason: "checksum mismatch in a record, although the checksum of its group is valid",
+                    isTearable: false)
             }
             position = range.upperBound
             rest -= 1
             return range
         }
 
-        private static let contradiction = Flaw(reason: "the records of a group do not fill it", isTearable: false)
+        private static let contradiction = Flaw(
+            reason: "the record lengths do not add up to the length of their group", isTearable: false)
     }
 }

@@ -40,7 +40,7 @@ extension Journal {
     public func endSnapshot() {
         guard failure == nil, life == .open else { return }
         guard let current = snapshots.current, !current.isEnding else {
-            preconditionFailure("A snapshot is begun before it ends.")
+            preconditionFailure("No snapshot is in progress.")
         }
         snapshots.current?.isEnding = true
         enqueue(PendingGroup(.snapshotEnd, begunAt: scheduler.now, snapshot: current.number))

@@ -101,8 +101,10 @@ public final class Journal: @unchecked Sendable {
         _ recovered: RecoveredJournal, on volume: any Volume, scheduler: any Scheduler, settings: JournalSettings,
         observe: @escaping @Sendable (JournalEvent) -> Void
     ) {
-        precondition(Limits.journalSegmentBytes.contains(settings.segmentBytes), "A segment's size is out of range.")
-        if case .interval(let interval) = settings.sync { precondition(interval > .zero, "An interval is positive.") }
+        precondition(Limits.journalSegmentBytes.contains(settings.segmentBytes), "The segment size is out of range.")
+        if case .interval(let interval) = settings.sync {
+            precondition(interval > .zero, "The sync interval must be positive.")
+        }
         self.volume = volume
         self.scheduler = scheduler
         self.settings = settings

@@ -113,7 +113,7 @@ struct JournalCheck {
                 guard next == 1, let cut else { return .missing(from: next, to: scan.number - 1) }
                 return .damaged(
                     file: cut.file, offset: cut.offset,
-                    reason: "what ended the snapshot that replaces the segments before \(scan.file) is not intact")
+                    reason: "the end marker of the snapshot that replaces the segments before \(scan.file) is damaged")
             }
             next += 1
         }
@@ -128,12 +128,14 @@ struct JournalCheck {
             if case .failure(.damaged(let flaw)) = scan.header {
                 reason = flaw
             } else if let flaw = scan.flaw, !flaw.isTearable {
-                reason = flaw.reason + ", which no write that was cut short leaves behind"
+                reason = flaw.reason + "; an interrupted write cannot cause this"
             } else if let named, named.offset > scan.end {
                 let flaw = scan.flaw?.reason ?? "the file ends here"
-                reason = flaw + "; a later group says that all before offset \(named.offset) was durable"
+                reason =
+                    flaw
+                    + "; a later record group shows that all data before offset \(named.offset) had been synced to disk"
             } else if let flaw = scan.flaw, scan.number < last.number {
-                reason = flaw.reason + "; all of it was durable before the next segment began"
+                reason = flaw.reason + "; the whole segment had been synced to disk before the next one was started"
             } else {
                 continue
             }

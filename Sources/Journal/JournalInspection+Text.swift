@@ -7,35 +7,36 @@ extension JournalInspection {
     ///
     /// - Parameter unreadable: what of it a start could not read.
     public func text(unreadable: [String] = []) -> String {
-        guard !segments.isEmpty else { return "There is no journal here: a start begins an empty one.\n" }
+        guard !segments.isEmpty else { return "No journal found. The node will create an empty one when it starts.\n" }
         var lines: [String] = []
         if let owner { lines += ["Journal of \(owner.name), store \(owner.store)", ""] }
         lines += table
         lines.append("")
         for segment in segments {
             guard let flaw = segment.flaw, segment.role != .superseded else { continue }
-            let next = segment.intactAfterFlaw.map { "; the next intact group is at offset \($0)" } ?? ""
+            let next = segment.intactAfterFlaw.map { "; the next intact record group is at offset \($0)" } ?? ""
             lines.append("\(segment.file) offset \(segment.intactBytes): \(flaw)\(next)")
         }
         if let snapshot {
             lines.append("Snapshot \(snapshot.number): from \(snapshot.begin) to \(snapshot.end)")
         } else {
-            lines.append("No complete snapshot: the records begin with the first one ever")
+            lines.append("No complete snapshot: the journal contains every record since it was created")
         }
-        if let lastNamed { lines.append("Known to have been durable: up to \(lastNamed)") }
+        if let lastNamed { lines.append("Synced to disk at least up to \(lastNamed)") }
         if let refusal {
-            lines.append("A start refuses it: \(refusal)")
+            lines.append("The node will refuse to start: \(refusal)")
         } else if let tornTail {
-            lines.append("A start cuts a torn tail: \(tornTail)")
+            lines.append("The node will discard an incomplete write when it starts: \(tornTail)")
         } else {
-            lines.append(unreadable.isEmpty ? "Intact: a start goes on with it" : "Every byte is as it was written")
+            lines.append(
+                unreadable.isEmpty ? "Intact: the node can start from this journal" : "All checksums are valid")
         }
         lines += unreadable
         return lines.joined(separator: "\n") + "\n"
     }
 
     private var table: [String] {
-        let head = ["segment", "bytes", "groups", "records", "in records", "first written", "last written", ""]
+        let head = ["segment", "bytes", "groups", "records", "record bytes", "first written", "last written", ""]
         let rows = segments.map { segment in
             [
                 segment.file, String(segment.bytes), String(segment.groups), String(segment.records),
@@ -59,7 +60,7 @@ extension JournalInspection {
         switch segment.role {
         case .superseded: "superseded"
         case .prepared: segment.flaw == nil ? "prepared" : "being prepared"
-        case .inUse: segment.flaw == nil ? "" : "flawed"
+        case .inUse: segment.flaw == nil ? "" : "damaged"
         }
     }
 }

@@ -81,7 +81,7 @@ extension JournalInspection.Segment {
         switch scan.header {
         case .success: flaw = scan.flaw?.reason
         case .failure(.damaged(let reason)): flaw = reason
-        case .failure(.future(let version)): flaw = "format \(version), which this program does not know"
+        case .failure(.future(let version)): flaw = "format \(version), which this version of Apus does not support"
         }
         intactAfterFlaw = scan.intactAfterFlaw
         self.role = role

@@ -57,7 +57,7 @@ public struct JournalCut: Hashable, Sendable, CustomStringConvertible {
     public let bytes: Int
 
     public var description: String {
-        "\(file) ends in \(bytes) bytes, from offset \(offset) on, that were being written when the machine stopped"
+        "the last \(bytes) bytes of \(file), from offset \(offset), were still being written when the machine stopped"
     }
 }
 
@@ -99,7 +99,7 @@ extension Journal {
 
     /// Removes what a new journal has prepared, so that it can begin under another identity. Blocks.
     public static func clear(_ volume: any Volume, _ recovered: RecoveredJournal) throws {
-        precondition(recovered.isNew, "Only a journal that holds nothing may be cleared.")
+        precondition(recovered.isNew, "Only an empty journal may be cleared.")
         guard !recovered.segments.isEmpty else { return }
         try volume.performNow(recovered.segments.reversed().map { .remove(SegmentName.of($0.number)) } + [.syncFolder])
     }
@@ -111,7 +111,7 @@ extension Journal {
     ) throws -> Int {
         guard let content = try volume.read(scan.file, upTo: Limits.journalFileBytes), content.count >= scan.end else {
             throw SystemError(
-                operation: "read \(scan.file)", code: ESTALE, advice: "it became shorter between two readings")
+                operation: "read \(scan.file)", code: ESTALE, advice: "the file shrank while it was being read")
         }
         let place = GroupCodec.Place(store: identity.store, segment: scan.number)
         let format = scan.format

@@ -15,22 +15,23 @@ public enum JournalRefusal: Error, Hashable, Sendable, CustomStringConvertible {
     public var description: String {
         switch self {
         case .damaged(let file, let offset, let reason):
-            "\(file) is damaged at offset \(offset): \(reason). What follows cannot be trusted, so this node does not "
-                + "start: `apus journal inspect` shows the extent; `apus journal repair` moves the journal aside, and "
-                + "the node then starts empty and is refilled by its peers"
+            "\(file) is damaged at offset \(offset): \(reason). The node cannot start, because the data "
+                + "after that point cannot be trusted. Run `apus journal inspect` to see the extent of the damage, "
+                + "or `apus journal repair` to move the journal aside so that the node starts empty and restores "
+                + "its data from its peers"
         case .missing(let from, let to):
             (from == to
-                ? "the segment \(SegmentName.of(from)) is missing"
-                : "the segments \(SegmentName.of(from)) to \(SegmentName.of(to)) are missing")
-                + ": put back what was removed, or let `apus journal repair` move the journal aside; the node then "
-                + "starts empty and is refilled by its peers"
+                ? "journal segment \(SegmentName.of(from)) is missing"
+                : "journal segments \(SegmentName.of(from)) to \(SegmentName.of(to)) are missing")
+                + "; restore the missing files, or run `apus journal repair` to move the journal aside so "
+                + "that the node starts empty and restores its data from its peers"
         case .foreign(let file, let owner, let expected):
-            "\(file) belongs to the node \(owner.name), store \(owner.store), not to \(expected.name), store "
-                + "\(expected.store): is this the right data directory? Two nodes cannot share one, nor can a "
-                + "journal be copied from one to the other"
+            "\(file) belongs to node \(owner.name) (store \(owner.store)), not to \(expected.name) (store "
+                + "\(expected.store)); check the data directory, because nodes cannot share a directory or use a "
+                + "copy of another node's journal"
         case .future(let file, let version, let known):
-            "\(file) has format \(version), and this program knows formats up to \(known): start the version of "
-                + "the program that wrote it, or a later one"
+            "\(file) has format \(version), but this version of Apus supports only formats up to \(known); "
+                + "run the version that wrote the file, or a newer one"
         }
     }
 }

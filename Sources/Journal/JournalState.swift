@@ -56,8 +56,8 @@ struct DiskState {
 
     /// Begins the prepared segment.
     mutating func rotate() {
-        guard let next = prepared else { preconditionFailure("A segment is prepared before it is used.") }
-        precondition(!isUnsynced && !needsCut, "A segment is left when it is whole.")
+        guard let next = prepared else { preconditionFailure("A segment must be prepared before it is used.") }
+        precondition(!isUnsynced && !needsCut, "A segment must be synced and complete before the next one starts.")
         segments.append(Segment(number: next, bytes: SegmentHeader.bytes))
         presentName = SegmentName.of(next)
         prepared = nil

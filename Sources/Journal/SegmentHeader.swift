@@ -45,10 +45,12 @@ struct SegmentHeader: Equatable {
 
     /// - Parameter number: what the file's name says.
     init(_ file: UnsafeRawBufferPointer, number: UInt64) throws(Flaw) {
-        guard file.count >= Self.bytes else { throw .damaged("the header ends after \(file.count) bytes") }
-        guard file.integer(at: 0) == Self.magic else { throw .damaged("this is not the header of a journal") }
+        guard file.count >= Self.bytes else {
+            throw .damaged("the segment header is truncated after \(file.count) bytes")
+        }
+        guard file.integer(at: 0) == Self.magic else { throw .damaged("the file does not start with a journal header") }
         guard file.integer(at: Self.checksumOffset) == CRC32C.of(file.slice(0..<Self.checksumOffset)) else {
-            throw .damaged("the header's checksum is wrong")
+            throw .damaged("checksum mismatch in the segment header")
         }
         format = file.integer(at: 8, as: UInt16.self)
         guard format <= Format.current else { throw .future(version: Int(format)) }
@@ -57,12 +59,12 @@ struct SegmentHeader: Equatable {
             let text = String(
                 validating: file.slice(Self.nameOffset..<Self.nameOffset + length), as: UTF8.self),
             let name = NodeName(text)
-        else { throw .damaged("the header names no node") }
+        else { throw .damaged("the segment header has no valid node name") }
         owner = StoreHolder(name: name, store: StoreID(file.integer(at: 12)))
         self.number = file.integer(at: 20)
         createdAt = file.integer(at: 28)
         guard self.number == number else {
-            throw .damaged("the header says that this is segment \(SegmentName.of(self.number))")
+            throw .damaged("the header identifies the file as segment \(SegmentName.of(self.number))")
         }
     }
 

@@ -140,7 +140,9 @@ extension Membership {
     /// The new generation keeps whom the old one knew to live; suspects get their time anew. It forgets whom it held
     /// dead: it was cut off itself, and reaches for them again.
     mutating func restart(as id: NodeID, at now: Instant, into effects: inout [Effect]) {
-        precondition(id.name == own.id.name && id.generation > own.id.generation, "a later generation of this name")
+        precondition(
+            id.name == own.id.name && id.generation > own.id.generation,
+            "The new ID must be a later generation of the same node.")
         own.id = id
         own.incarnation = Incarnation(0)
         own.state = .alive

@@ -8,7 +8,7 @@ struct LocalHealth: Hashable, Sendable {
     let levels: Int
 
     init(levels: Int) {
-        precondition(levels > 0, "local health needs a level")
+        precondition(levels > 0, "Local health needs at least one level.")
         self.levels = levels
     }
 

@@ -1,6 +1,6 @@
 /// The natural logarithm. The standard library has none, and the platforms' differ in the last digit.
 func logarithm(_ value: Double) -> Double {
-    precondition(value > 0 && value.isFinite, "the logarithm of a count")
+    precondition(value > 0 && value.isFinite, "The logarithm needs a positive, finite value.")
     // ln(m 2^e) = e ln 2 + 2 artanh((m - 1) / (m + 1)), whose series falls by a factor of 9 or more per term.
     let t = (value.significand - 1) / (value.significand + 1)
     var power = t

@@ -99,7 +99,7 @@ extension Connection {
         unanswered.remove(number)
         var frame = frame
         if frame.body.count > Envelope.longestBody {
-            let reason = "the answer has \(frame.body.count) bytes, \(Envelope.longestBody) is the most"
+            let reason = "the response is \(frame.body.count) bytes, which exceeds the limit of \(Envelope.longestBody)"
             frame = Objection(reason, isCarriedOut: true).frame
         }
         enqueue(.response, number: number, frame)

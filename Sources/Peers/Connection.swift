@@ -84,7 +84,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         remote = address
         links.socketOpened()
         setTimer(links.tuning.connectTimeout) {
-            $0.close(.unreachable("no connection in \($0.links.tuning.connectTimeout)"))
+            $0.close(.unreachable("connection timed out after \($0.links.tuning.connectTimeout)"))
         }
         stream = network.connect(to: address, delegate: self)
     }

@@ -66,7 +66,7 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private var isDelivering = false
 
     public init(_ settings: Settings, on network: any StreamNetwork, scheduler: any Scheduler) {
-        precondition(settings.clusterName.utf8.count <= Limits.nameBytes, "the name of the cluster is too long")
+        precondition(settings.clusterName.utf8.count <= Limits.nameBytes, "The cluster name is too long.")
         self.network = network
         self.scheduler = scheduler
         address = settings.address
@@ -90,7 +90,9 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     }
 
     private func listen(_ delegate: any PeerDelegate) throws(PeerError) -> Address {
-        guard phase == .notStarted else { throw .cannotListen(address, "started before, or shut down") }
+        guard phase == .notStarted else {
+            throw .cannotListen(address, "the listener was already started or shut down")
+        }
         do throws(SystemError) {
             let listener = try network.listen(
                 at: address, onAccept: { [weak self] in self?.accept($0, from: $1) },

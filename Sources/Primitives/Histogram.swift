@@ -15,7 +15,8 @@ public struct Histogram: Hashable, Sendable {
 
     /// - Parameter counts: one more than bounds.
     public init(bounds: [Double], counts: [UInt64], sum: Double) {
-        precondition(counts.count == bounds.count + 1, "There is a count for each bound, and one for what is above.")
+        precondition(
+            counts.count == bounds.count + 1, "A histogram needs one count per bound, plus one for larger values.")
         self.bounds = bounds
         self.counts = counts
         self.sum = sum

@@ -132,7 +132,7 @@ public struct TableFigure: Hashable, Sendable {
     public func complaint(of owner: String) -> String? {
         guard let cure, entries * 100 >= limit * Limits.tightTableShare else { return nil }
         let words = name.split(separator: "_").joined(separator: " ")
-        return "\(owner) has \(entries) \(words) of \(limit) that may be: beyond, new ones are refused; \(cure)"
+        return "\(owner) has \(entries) \(words) and rejects new ones at the limit of \(limit); \(cure)"
     }
 }
 

@@ -32,9 +32,9 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
     public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
 
     private static let names: [(name: String, words: String)] = [
-        ("free", "free to run"), ("delayed", "delayed"), ("retrying", "retrying"), ("paused", "paused"),
-        ("limit", "at a limit"), ("breaker", "breaker"), ("others", "waits for others"),
-        ("unserved", "nobody serves it"), ("moving", "changes owners"),
+        ("free", "ready"), ("delayed", "delayed"), ("retrying", "retrying"), ("paused", "paused"),
+        ("limit", "throttled"), ("breaker", "circuit breaker open"), ("others", "blocked"),
+        ("unserved", "no worker"), ("moving", "moving between nodes"),
     ]
 }
 

@@ -21,25 +21,25 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
         }
         guard text.utf8.allSatisfy({ Self.isAllowed($0) }) else {
             throw Invalid(
-                description: "must be visible ASCII without quotes, brackets, \\, ^, ` and |: anything else is "
-                    + "percent-encoded in a path, and Punycode in a host")
+                description: "must contain only printable ASCII, without spaces, quotes, brackets, \\, ^, ` or |; "
+                    + "percent-encode other characters in the path, and use Punycode for the host")
         }
         guard let colon = text.firstIndex(of: ":"), text[colon...].hasPrefix("://") else {
-            throw Invalid(description: "must begin with http:// or https://")
+            throw Invalid(description: "must start with http:// or https://")
         }
         switch text[..<colon].lowercased() {
         case "http": isSecure = false
         case "https": isSecure = true
-        default: throw Invalid(description: "must begin with http:// or https://")
+        default: throw Invalid(description: "must start with http:// or https://")
         }
         guard !text.utf8.contains(UInt8(ascii: "#")) else {
-            throw Invalid(description: "must have no fragment (#...): it is not sent")
+            throw Invalid(description: "must not contain a fragment (#...)")
         }
         let rest = text[text.index(colon, offsetBy: 3)...]
         let end = rest.firstIndex { $0 == "/" || $0 == "?" } ?? rest.endIndex
         let authority = rest[..<end]
         guard !authority.contains("@") else {
-            throw Invalid(description: "must have no user name or password: a header is the place for secrets")
+            throw Invalid(description: "must not contain a user name or password; send credentials in a header")
         }
         (host, port) = try Self.split(authority, standard: isSecure ? 443 : 80)
         let tail = rest[end...]
@@ -51,17 +51,18 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
         var port: Substring?
         if authority.hasPrefix("[") {
             guard let end = authority.firstIndex(of: "]") else {
-                throw Invalid(description: "must close the [ of its IPv6 address")
+                throw Invalid(description: "is missing the ] after its IPv6 address")
             }
             host = authority[authority.index(after: authority.startIndex)..<end]
             let rest = authority[authority.index(after: end)...]
             guard rest.isEmpty || rest.hasPrefix(":") else {
-                throw Invalid(description: "must have a port, or nothing, after the ] of its IPv6 address")
+                throw Invalid(
+                    description: "has unexpected characters after its IPv6 address; only a port may follow the ]")
             }
             if !rest.isEmpty { port = rest.dropFirst() }
             guard host.utf8.allSatisfy({ isHexadecimal($0) || $0 == UInt8(ascii: ":") || $0 == UInt8(ascii: ".") }),
                 host.contains(":")
-            else { throw Invalid(description: "must have an IPv6 address between [ and ]") }
+            else { throw Invalid(description: "must have a valid IPv6 address between [ and ]") }
         } else {
             if let colon = authority.firstIndex(of: ":") {
                 host = authority[..<colon]
@@ -71,15 +72,17 @@ public struct WebAddress: Hashable, Sendable, CustomStringConvertible {
                 isHexadecimal(byte) || (0x67...0x7A).contains(byte | 0x20) || byte == UInt8(ascii: "-")
                     || byte == UInt8(ascii: ".") || byte == UInt8(ascii: "_")
             }
-            guard isName else { throw Invalid(description: "must have a host of letters, digits, - and .") }
+            guard isName else {
+                throw Invalid(description: "must have a host name that contains only letters, digits, hyphens and dots")
+            }
         }
-        guard !host.isEmpty else { throw Invalid(description: "must name a host") }
+        guard !host.isEmpty else { throw Invalid(description: "must include a host") }
         guard host.utf8.count <= Limits.hostBytes else {
-            throw Invalid(description: "must have a host of at most \(Limits.hostBytes) bytes")
+            throw Invalid(description: "must have a host name of at most \(Limits.hostBytes) bytes")
         }
         guard let port, !port.isEmpty else { return (host.lowercased(), standard) }
         guard port.utf8.allSatisfy({ (0x30...0x39).contains($0) }), let number = UInt16(port), number > 0 else {
-            throw Invalid(description: "must have a port of 1...65535, if any")
+            throw Invalid(description: "must have a port between 1 and 65535")
         }
         return (host.lowercased(), number)
     }

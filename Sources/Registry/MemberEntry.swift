@@ -19,7 +19,7 @@ struct MemberEntry: Codable {
         do {
             return Array(try encoder.encode(entry))
         } catch {
-            throw .malformed("the entry of \(member.name) cannot be written as JSON: \(error)")
+            throw .malformed("cannot encode the Redis entry of \(member.name) as JSON: \(error)")
         }
     }
 

@@ -42,12 +42,13 @@ final class MemberReader: @unchecked Sendable {
     }
 
     private func found(_ answer: RedisValue) {
-        if case .error(let text) = answer { return completion(.failure(.refused("Redis refuses SMEMBERS: \(text)"))) }
+        if case .error(let text) = answer { return completion(.failure(.refused("Redis rejected SMEMBERS: \(text)"))) }
         guard case .array(let parts) = answer else {
-            return completion(.failure(.malformed("Redis answered SMEMBERS with \(answer.kind)")))
+            return completion(.failure(.malformed("unexpected Redis reply to SMEMBERS: \(answer.kind)")))
         }
         guard parts.count <= Limits.registryMemberKeys else {
-            return completion(.failure(.malformed("Redis names over \(Limits.registryMemberKeys) members")))
+            return completion(
+                .failure(.malformed("Redis lists more than \(Limits.registryMemberKeys) cluster members")))
         }
         for part in parts {
             if case .bytes(let bytes) = part, let name = NodeName(String(decoding: bytes, as: UTF8.self)) {
@@ -65,7 +66,7 @@ final class MemberReader: @unchecked Sendable {
         guard !gone.isEmpty else { return completion(.success(listing)) }
         client.send(["SREM", .text(index)] + gone.map { .text($0.rawValue) }) { [self] result in
             switch result {
-            case .success(.error(let text)): listing.obstacle = .refused("Redis refuses SREM: \(text)")
+            case .success(.error(let text)): listing.obstacle = .refused("Redis rejected SREM: \(text)")
             case .success: break
             case .failure(let error): listing.obstacle = error
             }
@@ -81,10 +82,10 @@ final class MemberReader: @unchecked Sendable {
             case .failure(let error): return completion(.failure(error))
             case .success(let answer):
                 if case .error(let text) = answer {
-                    return completion(.failure(.refused("Redis refuses MGET: \(text)")))
+                    return completion(.failure(.refused("Redis rejected MGET: \(text)")))
                 }
                 guard case .array(let values) = answer, values.count == page.count else {
-                    return completion(.failure(.malformed("Redis answered MGET with \(answer.kind)")))
+                    return completion(.failure(.malformed("unexpected Redis reply to MGET: \(answer.kind)")))
                 }
                 for (name, value) in zip(page, values) { receive(value, of: name) }
                 readPage(at: start + Self.page)

@@ -48,7 +48,7 @@ final class RedisClient: @unchecked Sendable {
     /// Counts attempts, so that what belongs to an earlier one is ignored.
     private var attempt: UInt64 = 0
     private var failures = 0
-    private var lastError = RegistryError.unavailable("no connection to Redis was tried yet")
+    private var lastError = RegistryError.unavailable("no connection to Redis has been attempted yet")
     private var timer: (any ScheduledAction)?
     private var probeDue = Instant.zero
     private var hook = 0
@@ -90,7 +90,7 @@ final class RedisClient: @unchecked Sendable {
     private var candidate: Address { candidates[failures % candidates.count] }
 
     func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {
-        guard case .idle = state else { preconditionFailure("A registry is started once.") }
+        guard case .idle = state else { preconditionFailure("The Redis client was already started.") }
         self.observer = observer
         guard !loop.isShuttingDown else { return state = .stopped }
         hook = loop.addShutdownHook { [self] in stop() }
@@ -153,12 +153,15 @@ final class RedisClient: @unchecked Sendable {
             else {
                 return .failure(
                     .overloaded(
-                        "\(link.waitingCalls) commands of \(link.waitingBytes) bytes wait for Redis: try again later"))
+                        """
+                        too many pending Redis commands (\(link.waitingCalls) commands, \(link.waitingBytes) \
+                        bytes); retry later
+                        """))
             }
             return .success(link)
         case .stopped: return .failure(.stopped)
         case .idle, .resolving, .connecting, .greeting, .resting:
-            return .failure(.unavailable("there is no connection to Redis: \(lastError)"))
+            return .failure(.unavailable("not connected to Redis: \(lastError)"))
         }
     }
 
@@ -265,10 +268,13 @@ final class RedisClient: @unchecked Sendable {
         guard case .success(let values) = result else { return }  // Dropped: a broken link reports itself.
         var rest = values[...]
         if url.password != nil, let answer = rest.popFirst(), !answer.isOK {
-            return link.close(.refused("Redis at \(link.address) refuses the password: it answers with \(answer.kind)"))
+            return link.close(.refused("Redis at \(link.address) rejected the password with \(answer.kind)"))
         }
         if url.database != 0, let answer = rest.popFirst(), !answer.isOK {
-            return link.close(.refused("Redis at \(link.address) has no database \(url.database): \(answer.kind)"))
+            return link.close(
+                .refused(
+                    "cannot select database \(url.database) in Redis at \(link.address): it replied with \(answer.kind)"
+                ))
         }
         let introduction = rest.popFirst()
         let runID = Self.field("run_id", of: introduction)
@@ -279,12 +285,16 @@ final class RedisClient: @unchecked Sendable {
         default:
             let answer = introduction?.kind ?? "nothing"
             return link.close(
-                .refused("Redis at \(link.address) does not introduce itself: it answers INFO with \(answer)"))
+                .refused("Redis at \(link.address) sent an unexpected reply to INFO: \(answer)"))
         }
         let mode = Self.field("redis_mode", of: introduction) ?? Self.field("server_mode", of: introduction)
         guard mode != Array("sentinel".utf8) else {
             return link.close(
-                .refused("\(link.address) is a Redis Sentinel, which is not supported: set --registry to the primary"))
+                .refused(
+                    """
+                    \(link.address) is a Redis Sentinel, which is not supported; set --redis to the address of \
+                    the primary
+                    """))
         }
         caution = Self.caution(about: rest.popFirst(), at: link.address)
         isSharded = RedisSharding.needsHashTags(probeReply: rest.popFirst(), mode: mode)
@@ -353,13 +363,14 @@ final class RedisClient: @unchecked Sendable {
                     state = .resolving
                     return connect(to: shard)
                 }
-                link.close(.refused("Redis at \(link.address) refuses to work: \(text)"))
+                link.close(.refused("Redis at \(link.address) is rejecting commands: \(text)"))
             } else {
                 // Somebody's garbage is in the way; whatever else was here, may be gone.
                 pipeline([["SET", key, .text(value)]], on: link) { [weak self] result in
                     guard let self, case .success(let values) = result else { return }
                     guard values[0].isOK else {
-                        return link.close(.refused("Redis at \(link.address) stores nothing: \(values[0].kind)"))
+                        return link.close(
+                            .refused("Redis at \(link.address) rejected a test write with \(values[0].kind)"))
                     }
                     sentinel = Array(value.utf8)
                     completion(true)

@@ -83,7 +83,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     /// Sends a command. The link has to be open.
     func send(_ command: [RedisPart], _ answer: @escaping Answer) {
         guard case .open = state else {
-            return loop.execute { answer(.failure(.unavailable("there is no connection to Redis"))) }
+            return loop.execute { answer(.failure(.unavailable("not connected to Redis"))) }
         }
         let bytes = RedisCommand.encode(command)
         calls.append(Call(deadline: loop.now + timeout, bytes: bytes.count, answer: answer))
@@ -120,7 +120,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
                 let error: RegistryError =
                     switch reason {
                     case .timedOut where call.deadline > now:
-                        .disconnected("the connection to Redis at \(address) was given up: \(reason)")
+                        .disconnected("closed the connection to Redis at \(address): \(reason)")
                     default: reason
                     }
                 call.answer(.failure(error))
@@ -135,16 +135,16 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         case .closed: return nil
         case .connecting(let since):
             guard loop.now - since >= timeout else { return nil }
-            return isSecure ? "accept a connection with TLS" : "accept a connection"
+            return isSecure ? "accept a TLS connection" : "accept a connection"
         case .open:
             guard answered < calls.count, let oldest = calls[answered], oldest.deadline <= loop.now else { return nil }
-            return "answer"
+            return "respond"
         }
     }
 
     private func lose(_ reason: String) {
-        if let onlyWords { return close(.refused("Redis at \(address) refuses this client: \(onlyWords)")) }
-        close(.disconnected("the connection to Redis at \(address) broke: \(reason)"))
+        if let onlyWords { return close(.refused("Redis at \(address) rejected the connection: \(onlyWords)")) }
+        close(.disconnected("lost the connection to Redis at \(address): \(reason)"))
     }
 
     // MARK: - ByteStreamDelegate
@@ -162,10 +162,10 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         redisReaderFeed(reader, bytes.baseAddress?.assumingMemoryBound(to: CChar.self), bytes.count)
         answer()
         guard reader.pointee.len - reader.pointee.pos > Limits.registryReplyBytes else { return }
-        close(.malformed("Redis at \(address) sent a reply of over \(Limits.registryReplyBytes) bytes"))
+        close(.malformed("Redis at \(address) sent a reply larger than \(Limits.registryReplyBytes) bytes"))
     }
 
-    func remoteFinished() { lose("Redis has closed it") }
+    func remoteFinished() { lose("closed by the server") }
 
     func drained() {}
 
@@ -180,20 +180,20 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         while case .open = state {
             var pointer: UnsafeMutableRawPointer?
             guard redisReaderGetReply(reader, &pointer) == REDIS_OK else {
-                return close(.malformed("Redis at \(address) sent no valid reply: \(readerProblem)"))
+                return close(.malformed("Redis at \(address) sent an invalid reply: \(readerProblem)"))
             }
             guard let pointer else { return }
             let value = RedisValue(pointer.assumingMemoryBound(to: redisReply.self).pointee)
             freeReplyObject(pointer)
             guard let value, let call = nextCall() else {
-                return close(.malformed("Redis at \(address) sent a reply that nothing was asked for"))
+                return close(.malformed("Redis at \(address) sent a reply without a pending command"))
             }
             onlyWords = if case .error(let text) = value, !hasHeard { text } else { nil }
             hasHeard = true
             call.answer(.success(value))
             // What comes after it is only that Redis hangs up.
             if case .error(let text) = value, text.contains("max number of clients") {
-                return close(.refused("Redis at \(address) takes no more clients: \(text)"))
+                return close(.refused("Redis at \(address) has reached its client limit: \(text)"))
             }
             // It has become a replica: the next address may have what takes its place.
             if case .error(let text) = value, text.contains("READONLY") {

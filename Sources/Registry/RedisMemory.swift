@@ -11,15 +11,17 @@ extension RedisClient {
         let most = number("maxmemory") ?? 0
         // One that makes room by itself drops results, and what two voters decide by.
         if most > 0, let policy = field("maxmemory_policy", of: memory), policy != Array("noeviction".utf8) {
-            return "Redis at \(address) drops keys when its memory is full (maxmemory-policy "
-                + "\(String(decoding: policy, as: UTF8.self))): results may go before their result_ttl; set it to noeviction"
+            return "Redis at \(address) evicts keys when its memory is full (maxmemory-policy "
+                + "\(String(decoding: policy, as: UTF8.self))), so results may be lost before their result_ttl "
+                + "expires; set maxmemory-policy to noeviction"
         }
         guard let limit = most > 0 ? most : number("total_system_memory"), let used = number("used_memory"),
             limit > 0, used / max(limit / 100, 1) >= Limits.tightMemoryShare
         else { return nil }
         return
-            "Redis at \(address) uses \(used >> 20) MiB of the \(limit >> 20) MiB that it may: when it is full, results wait in the "
-            + "ledgers, and go from there before their result_ttl; give it more memory (maxmemory), or tasks a shorter result_ttl"
+            "Redis at \(address) is using \(used >> 20) MiB of its \(limit >> 20) MiB limit; when it is "
+            + "full, results stay on the nodes and may be evicted before their result_ttl expires; raise "
+            + "maxmemory or lower result_ttl"
     }
 }
 

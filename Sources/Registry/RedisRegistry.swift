@@ -159,7 +159,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
                     if case .error(let text) = answers[0] { return .failure(.refused(text)) }
                     return Self.expectBytes(answers[1]).flatMap { bytes in
                         NodeName(String(decoding: bytes, as: UTF8.self)).map { .success($0) }
-                            ?? .failure(.malformed("the claim of view \(number) in Redis names no node"))
+                            ?? .failure(
+                                .malformed(
+                                    "the quorum tie-breaker entry for view \(number) in Redis has no valid node name"))
                     }
                 })
         }
@@ -170,7 +172,10 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     public func writeResult(_ result: StoredResult, _ completion: @escaping RegistryCompletion<WriteOutcome>) {
         guard result.document.count <= Limits.registryDocumentBytes else {
             let error = RegistryError.unsupported(
-                "a result of \(result.document.count) bytes is over the limit of \(Limits.registryDocumentBytes)")
+                """
+                the result is \(result.document.count) bytes, which exceeds the limit of \
+                \(Limits.registryDocumentBytes)
+                """)
             return loop.execute { completion(.failure(error)) }
         }
         let id = result.id.description
@@ -185,7 +190,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
                     case 0: .success(.superseded)
                     case 1: .success(.written)
                     case 2: .success(.present)
-                    default: .failure(.malformed("Redis answered \(code) where 0, 1 or 2 was expected"))
+                    default: .failure(.malformed("unexpected Redis reply: expected 0, 1 or 2, got \(code)"))
                     }
                 })
         }
@@ -217,31 +222,32 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     }
 
     private static func expectOK(_ value: RedisValue) -> Result<Void, RegistryError> {
-        if case .error(let text) = value { return .failure(.refused("Redis refuses a write: \(text)")) }
-        return value.isOK ? .success(()) : .failure(.malformed("Redis answered \(value.kind) where OK was expected"))
+        if case .error(let text) = value { return .failure(.refused("Redis rejected a write: \(text)")) }
+        return value.isOK
+            ? .success(()) : .failure(.malformed("unexpected Redis reply: expected OK, got \(value.kind)"))
     }
 
     private static func expectInteger(_ value: RedisValue) -> Result<Int64, RegistryError> {
         switch value {
         case .integer(let number): .success(number)
-        case .error(let text): .failure(.refused("Redis refuses a write: \(text)"))
-        case .null, .bytes, .array: .failure(.malformed("Redis answered \(value.kind) where a number was expected"))
+        case .error(let text): .failure(.refused("Redis rejected a write: \(text)"))
+        case .null, .bytes, .array: .failure(.malformed("unexpected Redis reply: expected a number, got \(value.kind)"))
         }
     }
 
     static func expectBytes(_ value: RedisValue) -> Result<[UInt8], RegistryError> {
         switch value {
         case .bytes(let bytes): .success(bytes)
-        case .error(let text): .failure(.refused("Redis refuses a read: \(text)"))
-        case .null: .failure(.malformed("a key has expired in Redis between two commands: try again"))
-        case .integer, .array: .failure(.malformed("Redis answered \(value.kind) where a string was expected"))
+        case .error(let text): .failure(.refused("Redis rejected a read: \(text)"))
+        case .null: .failure(.malformed("a Redis key expired between two commands; retry the operation"))
+        case .integer, .array: .failure(.malformed("unexpected Redis reply: expected a string, got \(value.kind)"))
         }
     }
 
     private static func expectCluster(_ value: RedisValue) -> Result<ClusterID, RegistryError> {
         expectBytes(value).flatMap { bytes in
             ClusterID(String(decoding: bytes.prefix(64), as: UTF8.self)).map { .success($0) }
-                ?? .failure(.malformed("a key of this cluster in Redis holds something that is no cluster's id"))
+                ?? .failure(.malformed("the Redis key that stores this cluster's ID contains an invalid value"))
         }
     }
 }

@@ -27,7 +27,7 @@ public struct RedisTLS: Hashable, Sendable {
         do {
             return try ClientTrust(authorities: believed, own: own)
         } catch {
-            throw SystemError(operation: "prepare TLS for Redis", code: EINVAL, advice: error.description)
+            throw SystemError(operation: "set up TLS for Redis", code: EINVAL, advice: error.description)
         }
     }
 

@@ -26,20 +26,20 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
 
     public init(_ text: String) throws(Invalid) {
         guard let separator = Self.position(of: "://", in: text) else {
-            throw Invalid(reason: "the registry's URL has no scheme")
+            throw Invalid(reason: "the Redis URL has no scheme")
         }
         let scheme = text[..<separator.lowerBound]
         guard scheme == "redis" || scheme == "rediss" else {
-            throw Invalid(reason: "the registry's URL has the unknown scheme \"\(scheme.prefix(16))\"")
+            throw Invalid(reason: "the Redis URL has an unsupported scheme \"\(scheme.prefix(16))\"")
         }
         var rest = text[separator.upperBound...]
         guard !rest.contains("#") else {
-            throw Invalid(reason: "the registry's URL has a fragment, which means nothing here")
+            throw Invalid(reason: "the Redis URL must not contain a fragment")
         }
         let query = rest.drop { $0 != "?" }
         rest = rest[..<query.startIndex]
         guard query.isEmpty || scheme == "rediss" else {
-            throw Invalid(reason: "the registry's URL has a query, which means nothing without TLS")
+            throw Invalid(reason: "the Redis URL accepts query parameters only with TLS")
         }
         tls = scheme == "rediss" ? try Self.files(query.dropFirst()) : nil
 
@@ -49,7 +49,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             rest = rest[..<slash]
             if !digits.isEmpty {
                 guard let number = Self.number(digits), number <= Limits.redisDatabase else {
-                    throw Invalid(reason: "the registry's database \"\(digits.prefix(16))\" is no number from 0 on")
+                    throw Invalid(reason: "the Redis database \"\(digits.prefix(16))\" is not a non-negative integer")
                 }
                 database = number
             }
@@ -60,7 +60,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             let credentials = rest[..<at]
             rest = rest[rest.index(after: at)...]
             guard let colon = credentials.firstIndex(of: ":") else {
-                throw Invalid(reason: "the registry's URL has a user without a password")
+                throw Invalid(reason: "the Redis URL has a user name but no password")
             }
             let user = try Self.decoded(credentials[..<colon])
             self.user = user.isEmpty ? nil : user
@@ -88,12 +88,15 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             let words = part.split(separator: "=", maxSplits: 1)
             guard words.count == 2, ["ca", "cert", "key"].contains(words[0]), files[words[0]] == nil else {
                 throw Invalid(
-                    reason: "the query of the registry's URL may have ca=FILE, cert=FILE and key=FILE, each once")
+                    reason: """
+                        the Redis URL accepts only the query parameters ca=FILE, cert=FILE and key=FILE, each at \
+                        most once
+                        """)
             }
             files[words[0]] = try decoded(words[1])
         }
         guard files["key"] == nil || files["cert"] != nil else {
-            throw Invalid(reason: "the registry's URL has key=FILE without cert=FILE")
+            throw Invalid(reason: "the Redis URL has key=FILE without cert=FILE")
         }
         return RedisTLS(authorities: files["ca"], certificate: files["cert"], key: files["key"])
     }
@@ -105,21 +108,21 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         if let colon = text.lastIndex(of: ":"), bracket.map({ $0 < colon }) ?? true {
             let digits = text[text.index(after: colon)...]
             guard let number = number(digits), let value = UInt16(exactly: number), value > 0 else {
-                throw Invalid(reason: "the registry's port \"\(digits.prefix(16))\" is no number from 1 to 65535")
+                throw Invalid(reason: "the Redis port \"\(digits.prefix(16))\" is not a number between 1 and 65535")
             }
             host = text[..<colon]
             port = value
         }
         if host.first == "[" {
-            guard host.last == "]" else { throw Invalid(reason: "the registry's host has an unclosed bracket") }
+            guard host.last == "]" else { throw Invalid(reason: "the Redis host has an unclosed bracket") }
             host = host.dropFirst().dropLast()
         } else if host.contains(":") {
-            throw Invalid(reason: "the registry's host is an IPv6 address without brackets")
+            throw Invalid(reason: "the Redis host is an IPv6 address and must be enclosed in brackets")
         }
-        guard !host.isEmpty else { throw Invalid(reason: "the registry's URL has no host") }
-        guard host.utf8.count <= Limits.hostBytes else { throw Invalid(reason: "the registry's host is too long") }
+        guard !host.isEmpty else { throw Invalid(reason: "the Redis URL has no host") }
+        guard host.utf8.count <= Limits.hostBytes else { throw Invalid(reason: "the Redis host name is too long") }
         guard host.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F }) else {
-            throw Invalid(reason: "the registry's host has a character that no host has")
+            throw Invalid(reason: "the Redis host name contains an invalid character")
         }
         return (String(host), port)
     }
@@ -147,12 +150,12 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
             }
             guard rest.count >= 2, rest.prefix(2).allSatisfy({ Character(Unicode.Scalar($0)).isHexDigit }),
                 let value = UInt8(String(decoding: rest.prefix(2), as: UTF8.self), radix: 16)
-            else { throw Invalid(reason: "the registry's URL has a % that no two hexadecimal digits follow") }
+            else { throw Invalid(reason: "the Redis URL has a % that is not followed by two hexadecimal digits") }
             bytes.append(value)
             rest = rest.dropFirst(2)
         }
         guard let text = String(validating: bytes, as: UTF8.self), !text.utf8.contains(0) else {
-            throw Invalid(reason: "what the registry's URL encodes with % is not UTF-8")
+            throw Invalid(reason: "the Redis URL contains percent-encoded bytes that are not valid UTF-8")
         }
         return text
     }

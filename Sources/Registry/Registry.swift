@@ -159,7 +159,7 @@ public enum RegistryError: Error, Hashable, Sendable, CustomStringConvertible {
         case .unavailable(let reason), .overloaded(let reason), .timedOut(let reason), .disconnected(let reason),
             .refused(let reason), .malformed(let reason), .unsupported(let reason):
             reason
-        case .stopped: "the registry was stopped"
+        case .stopped: "the Redis client was stopped"
         }
     }
 }

@@ -53,7 +53,7 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
         let error: RegistryError =
             isStopped
             ? .stopped
-            : .unsupported("this node has no registry: start it with --registry redis://HOST:PORT to have one")
+            : .unsupported("Redis is not configured on this node; start it with --redis redis://HOST:PORT")
         scheduler.execute { completion(.failure(error)) }
     }
 }

@@ -32,7 +32,7 @@ public struct CronExpression: Hashable, Sendable {
     /// Also refuses what can never come to pass, such as a 30th of February.
     public init(_ text: String) throws(ScheduleError) {
         guard text.utf8.count <= Limits.cronBytes else {
-            throw ScheduleError("a cron expression may have \(Limits.cronBytes) bytes")
+            throw ScheduleError("a cron expression must be at most \(Limits.cronBytes) bytes")
         }
         self.text = text
         let words = try Self.words(text)
@@ -47,7 +47,7 @@ public struct CronExpression: Hashable, Sendable {
         countsTime = begins(fields[1]) || begins(fields[2])
         isEitherDayEnough = !begins(fields[3]) && !begins(fields[5])
         guard first(from: 0, before: Limits.cronHorizonDays * CivilTime.daySeconds) != nil else {
-            throw ScheduleError("\"\(text)\" names a day that never comes")
+            throw ScheduleError("\"\(text)\" never matches, because that date does not exist")
         }
     }
 
@@ -55,15 +55,18 @@ public struct CronExpression: Hashable, Sendable {
         if text.hasPrefix("@") {
             guard let meaning = nicknames[text.lowercased()] else {
                 throw ScheduleError(
-                    "there is no \(text); there are \(nicknames.keys.sorted().joined(separator: ", "))")
+                    """
+                    unknown cron shortcut \(text); expected one of \
+                    \(nicknames.keys.sorted().joined(separator: ", "))
+                    """)
             }
             return meaning.split(separator: " ").map(String.init)
         }
         let words = text.split { $0 == " " || $0 == "\t" }.map(String.init)
         guard (5...6).contains(words.count) else {
             throw ScheduleError(
-                "a cron expression has 5 fields (minute, hour, day, month, weekday), or 6 with the second first; "
-                    + "\"\(text)\" has \(words.count)")
+                "a cron expression must have 5 fields (minute, hour, day, month, weekday), or 6 with seconds "
+                    + "first; \"\(text)\" has \(words.count)")
         }
         return words
     }
@@ -146,11 +149,13 @@ private struct Bits: Hashable, Sendable {
 
     private mutating func add(_ item: Substring, of field: Field, _ whole: String) throws(ScheduleError) {
         let parts = item.split(separator: "/", omittingEmptySubsequences: false)
-        guard (1...2).contains(parts.count) else { throw Self.error(whole, field, "\"\(item)\" has two steps") }
+        guard (1...2).contains(parts.count) else {
+            throw Self.error(whole, field, "\"\(item)\" has more than one step")
+        }
         var step = 1
         if parts.count == 2 {
             guard let value = Self.number(parts[1]), value > 0 else {
-                throw Self.error(whole, field, "\"\(parts[1])\" is no step: expected a number above 0")
+                throw Self.error(whole, field, "invalid step \"\(parts[1])\"; expected a positive integer")
             }
             step = value
         }
@@ -165,11 +170,13 @@ private struct Bits: Hashable, Sendable {
         } else if bounds.count == 2 {
             let (low, high) = (try Self.value(bounds[0], field, whole), try Self.value(bounds[1], field, whole))
             guard low <= high else {
-                throw Self.error(whole, field, "the range \(parts[0]) goes backward: write two, separated by a comma")
+                throw Self.error(
+                    whole, field,
+                    "the range \(parts[0]) is reversed; to wrap around, use two ranges separated by a comma")
             }
             range = low...high
         } else {
-            throw Self.error(whole, field, "\"\(item)\" is no range")
+            throw Self.error(whole, field, "\"\(item)\" is not a valid range")
         }
         for value in stride(from: range.lowerBound, through: range.upperBound, by: step) { raw |= 1 << UInt64(value) }
     }
@@ -177,10 +184,10 @@ private struct Bits: Hashable, Sendable {
     private static func value(_ text: Substring, _ field: Field, _ whole: String) throws(ScheduleError) -> Int {
         if let place = field.names.firstIndex(of: text.lowercased()) { return place + field.range.lowerBound }
         guard let value = number(text), field.range.contains(value) else {
-            let names = field.names.first.map { ", or a name such as \($0)" } ?? ""
+            let names = field.names.first.map { " or a name such as \($0)" } ?? ""
             throw error(
                 whole, field,
-                "\"\(text)\" is not \(field.range.lowerBound)...\(field.range.upperBound)\(names)")
+                "\"\(text)\" is not a number from \(field.range.lowerBound) to \(field.range.upperBound)\(names)")
         }
         return value
     }

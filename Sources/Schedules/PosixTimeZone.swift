@@ -48,7 +48,9 @@ struct PosixTimeZone {
         if place < text.count, text[place] != UInt8(ascii: ",") { summer = -(try time()) }
         let start = try rule()
         let end = try rule()
-        guard place == text.count else { throw ScheduleError("its last line goes on after the rule") }
+        guard place == text.count else {
+            throw ScheduleError("unexpected characters after the TZ rule on its last line")
+        }
         var changes: [TimeZoneRules.Change] = []
         let firstYear = CivilTime.date(ofDay: CivilTime.day(ofSecond: last ?? 0)).year
         for year in firstYear...max(firstYear, Limits.zoneYear) {
@@ -68,7 +70,9 @@ struct PosixTimeZone {
         } else {
             while place < text.count, isLetter(text[place]) { place += 1 }
         }
-        guard place <= text.count, place - start >= 3 else { throw ScheduleError("its last line lacks a name") }
+        guard place <= text.count, place - start >= 3 else {
+            throw ScheduleError("the TZ rule on its last line has no zone abbreviation")
+        }
     }
 
     private func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || (0x61...0x7A).contains(byte) }
@@ -109,7 +113,11 @@ struct PosixTimeZone {
             place += 1
         }
         guard let value, range.contains(value) else {
-            throw ScheduleError("its last line has a number that is not \(range.lowerBound)...\(range.upperBound)")
+            throw ScheduleError(
+                """
+                the TZ rule on its last line has a number outside the range \(range.lowerBound) to \
+                \(range.upperBound)
+                """)
         }
         return value
     }
@@ -121,6 +129,6 @@ struct PosixTimeZone {
     }
 
     private mutating func expect(_ character: Unicode.Scalar) throws(ScheduleError) {
-        guard accept(character) else { throw ScheduleError("its last line lacks a \"\(character)\"") }
+        guard accept(character) else { throw ScheduleError("the TZ rule on its last line is missing \"\(character)\"") }
     }
 }

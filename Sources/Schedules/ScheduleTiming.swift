@@ -11,7 +11,7 @@ public enum ScheduleTiming: Hashable, Sendable {
         switch self {
         case .cron(let times): return times.next(after: time)
         case .interval(let milliseconds, let start):
-            precondition(milliseconds > 0, "an interval has a length")
+            precondition(milliseconds > 0, "The interval must be positive.")
             guard time >= start else { return start }
             let elapsed = time.milliseconds - start.milliseconds
             return Timestamp(milliseconds: start.milliseconds + (elapsed / milliseconds + 1) * milliseconds)

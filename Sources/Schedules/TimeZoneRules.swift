@@ -48,7 +48,7 @@ public struct TimeZoneRules: Hashable, Sendable {
             var reader = TimeZoneReader(bytes)
             content = try reader.read()
         } catch {
-            throw ScheduleError("the time zone \(name) cannot be read: \(error)")
+            throw ScheduleError("cannot load time zone \(name): \(error)")
         }
         self.init(name: name, initialOffset: content.initialOffset, changes: content.changes)
     }
@@ -101,8 +101,8 @@ private struct TimeZoneReader {
             header = try readHeader()
             width = 8
         }
-        guard header.leapCount == 0 else { throw ScheduleError("it counts leap seconds") }
-        guard header.typeCount > 0 else { throw ScheduleError("it has no type of local time") }
+        guard header.leapCount == 0 else { throw ScheduleError("time zones with leap seconds are not supported") }
+        guard header.typeCount > 0 else { throw ScheduleError("the file defines no local time type") }
         var times: [Int64] = []
         for _ in 0..<header.timeCount { times.append(try number(width)) }
         var kinds: [Int] = []
@@ -112,16 +112,18 @@ private struct TimeZoneReader {
             offsets.append(try number(4))
             try skip(2)
         }
-        guard kinds.allSatisfy({ $0 < offsets.count }) else { throw ScheduleError("it names a type that it lacks") }
+        guard kinds.allSatisfy({ $0 < offsets.count }) else {
+            throw ScheduleError("the file refers to an undefined local time type")
+        }
         guard zip(times, times.dropFirst()).allSatisfy({ $0 < $1 }) else {
-            throw ScheduleError("its times do not ascend")
+            throw ScheduleError("the transition times are not in ascending order")
         }
         guard times.last ?? 0 <= Limits.zoneTimes.upperBound else {
-            throw ScheduleError("it changes after the year 9999")
+            throw ScheduleError("the file has a transition after the year 9999")
         }
         // Some files begin with the beginning of the universe.
         times = times.map { max($0, Limits.zoneTimes.lowerBound) }
-        guard offsets.allSatisfy({ abs($0) <= 26 * 3600 }) else { throw ScheduleError("an offset is beyond a day") }
+        guard offsets.allSatisfy({ abs($0) <= 26 * 3600 }) else { throw ScheduleError("a UTC offset is out of range") }
         var changes = zip(times, kinds).map { TimeZoneRules.Change(at: $0, offset: offsets[$1]) }
         if width == 8 {
             try skip(header.letterCount + header.standardCount + header.utcCount)
@@ -133,14 +135,16 @@ private struct TimeZoneReader {
 
     private mutating func readHeader() throws(ScheduleError) -> Header {
         guard bytes.count >= place + 44, Array(bytes[place..<place + 4]) == Array("TZif".utf8) else {
-            throw ScheduleError("it is no TZif file")
+            throw ScheduleError("the file is not in TZif format")
         }
         let version = bytes[place + 4]
         place += 20
         var counts: [Int] = []
         for _ in 0..<6 {
             let count = try number(4)
-            guard (0...10_000).contains(count) else { throw ScheduleError("it has \(count) entries of a kind") }
+            guard (0...10_000).contains(count) else {
+                throw ScheduleError("the file header has an invalid entry count (\(count))")
+            }
             counts.append(Int(count))
         }
         return Header(
@@ -149,13 +153,13 @@ private struct TimeZoneReader {
     }
 
     private mutating func skip(_ count: Int) throws(ScheduleError) {
-        guard bytes.count - place >= count else { throw ScheduleError("it ends too early") }
+        guard bytes.count - place >= count else { throw ScheduleError("the file is truncated") }
         place += count
     }
 
     /// Big-endian, with a sign.
     private mutating func number(_ width: Int) throws(ScheduleError) -> Int64 {
-        guard bytes.count - place >= width else { throw ScheduleError("it ends too early") }
+        guard bytes.count - place >= width else { throw ScheduleError("the file is truncated") }
         var value: UInt64 = 0
         for byte in bytes[place..<place + width] { value = value << 8 | UInt64(byte) }
         place += width
@@ -166,7 +170,7 @@ private struct TimeZoneReader {
     private mutating func readFooter() throws(ScheduleError) -> [UInt8] {
         guard place < bytes.count, bytes[place] == UInt8(ascii: "\n"),
             let end = bytes[(place + 1)...].firstIndex(of: UInt8(ascii: "\n"))
-        else { throw ScheduleError("it lacks its last line") }
+        else { throw ScheduleError("the file has no TZ rule on its last line") }
         return Array(bytes[(place + 1)..<end])
     }
 }

@@ -95,8 +95,8 @@ public struct TaskAttempt: Sendable {
             throw HandlerError(
                 type: "parent_result_unavailable",
                 message:
-                    "the result of task \(parent.id) (\(parent.resultBytes) bytes) cannot be had: its owner and the "
-                    + "registry do not tell it", isRetryable: true)
+                    "cannot fetch the result of task \(parent.id) (\(parent.resultBytes) bytes) from its "
+                    + "owner node or from Redis", isRetryable: true)
         }
         return result
     }

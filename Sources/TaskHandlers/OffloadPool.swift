@@ -41,7 +41,7 @@ final class OffloadPool: Sendable {
         guard jobs.add(1, ordering: .relaxed).newValue <= HandlerLimits.offloadedJobs else {
             throw HandlerError(
                 type: "busy",
-                message: "\(HandlerLimits.offloadedJobs) jobs of this node wait for a thread, or have one",
+                message: "this node's thread pool is full (\(HandlerLimits.offloadedJobs) jobs running or queued)",
                 isRetryable: true)
         }
         let flag = CancellationFlag()

@@ -63,7 +63,7 @@ struct TaskSpans {
                 // It was given back, and nothing had begun.
                 guard isBlamed || step.startedAt != nil else { continue }
                 problem = TaskFailure(
-                    type: "interrupted", message: "\(step.node?.rawValue ?? "its node") was lost, or has given it back",
+                    type: "interrupted", message: "\(step.node?.rawValue ?? "the node") failed or released the task",
                     isRetryable: true)
             case .ended, .retried, .changed, .cancelRequested, .released: continue
             }
@@ -75,7 +75,8 @@ struct TaskSpans {
         let start = record.leasedAt.map { record.startedAt ?? $0 }
         var problem = record.failure
         if record.status == .cancelled || record.status == .expired {
-            problem = TaskFailure(type: record.status.name, message: "it was to stop", isRetryable: false)
+            problem = TaskFailure(
+                type: record.status.name, message: "the task was cancelled or expired", isRetryable: false)
         }
         // One that had been given up, and has completed all the same, stands in the history.
         let former = steps.first { $0.token == token }

@@ -72,7 +72,7 @@ public final class TraceExporter: Sendable {
             guard !box.formerlyKnown.contains(run), box.known.insert(run).inserted else { return }
             if box.known.count >= Self.knownRuns { (box.formerlyKnown, box.known) = (box.known, []) }
             guard box.spans + spans <= Self.queuedSpans else {
-                box.lost = (box.lost.tasks + 1, "more came than it takes")
+                box.lost = (box.lost.tasks + 1, "the export queue is full")
                 return
             }
             box.tasks.append(outline)
@@ -134,7 +134,7 @@ public final class TraceExporter: Sendable {
             defer { box.tasks = [] }
             return box.tasks.count
         }
-        if left > 0 { lose(left, "this node ends") }
+        if left > 0 { lose(left, "the node is shutting down") }
         tellOfLost(isLast: true)
     }
 
@@ -158,36 +158,36 @@ public final class TraceExporter: Sendable {
                 switch answer.status {
                 case 200..<300: return sent(tasks.count, answer, hasComplained)
                 case 429, 502, 503, 504:
-                    reason = "it answers \(answer.status)"
+                    reason = "the collector returned HTTP \(answer.status)"
                     // The header can only lengthen the backoff, or `Retry-After: 0` would cause a busy loop.
                     let requested = RetryAfter.parse(answer.headers, now: RetryAfter.now) ?? .zero
                     delay = max(pause, min(requested, Self.longestRetryAfter))
                 default:
                     let text = String(decoding: answer.body.prefix(200), as: UTF8.self)
-                    return lose(tasks.count, "it answers \(answer.status): \(text)")
+                    return lose(tasks.count, "the collector returned HTTP \(answer.status): \(text)")
                 }
             } catch {
                 // One that came too late for an answer may have arrived: it comes with the same ids again.
-                if case .cancelled = error { return lose(tasks.count, "this node ends") }
+                if case .cancelled = error { return lose(tasks.count, "the node is shutting down") }
                 reason = "\(error)"
             }
             if !hasComplained {
                 logger.warning(
-                    "traces cannot be sent, and wait", metadata: ["to": "\(settings.url)", "reason": "\(reason)"])
+                    "cannot export traces; will retry", metadata: ["to": "\(settings.url)", "reason": "\(reason)"])
                 hasComplained = true
             }
             tellOfLost()
-            do { try await sleep(delay) } catch { return lose(tasks.count, "this node ends") }
+            do { try await sleep(delay) } catch { return lose(tasks.count, "the node is shutting down") }
             pause = min(pause * 2, Self.longestPause)
         }
     }
 
     private func sent(_ tasks: Int, _ answer: Answer, _ wasLate: Bool) {
-        if wasLate { logger.info("traces are sent again", metadata: ["to": "\(settings.url)"]) }
+        if wasLate { logger.info("trace export resumed", metadata: ["to": "\(settings.url)"]) }
         // It has taken the others: they must not come again.
         let text = String(decoding: answer.body, as: UTF8.self)
         if text.contains("\"rejectedSpans\""), !text.contains(/"rejectedSpans"\s*:\s*"?0"?[,}\s]/) {
-            lose(tasks, "it has taken only a part: \(text.prefix(200))")
+            lose(tasks, "the collector rejected some spans: \(text.prefix(200))")
         }
     }
 
@@ -207,7 +207,7 @@ public final class TraceExporter: Sendable {
         }
         guard lost.tasks > 0 else { return }
         logger.warning(
-            "traces are lost",
+            "dropped traces",
             metadata: ["to": "\(settings.url)", "tasks": "\(lost.tasks)", "reason": "\(lost.reason)"])
     }
 

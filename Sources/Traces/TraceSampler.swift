@@ -27,7 +27,10 @@ public struct TraceSampler: Hashable, Sendable {
         guard Self.names.contains(kind) else {
             let known = Self.names + Self.names.map { parent + $0 }
             warnings.append(
-                "OTEL_TRACES_SAMPLER must be one of \(known.joined(separator: ", ")), got \"\(name)\": all tasks are traced"
+                """
+                OTEL_TRACES_SAMPLER must be one of \(known.joined(separator: ", ")), got "\(name)"; tracing all \
+                tasks
+                """
             )
             return
         }
@@ -37,7 +40,7 @@ public struct TraceSampler: Hashable, Sendable {
         if let number = Double(argument), (0...1).contains(number) {
             ratio = number
         } else {
-            warnings.append("OTEL_TRACES_SAMPLER_ARG must be 0...1, got \"\(argument)\": all tasks are traced")
+            warnings.append("OTEL_TRACES_SAMPLER_ARG must be between 0 and 1, got \"\(argument)\"; tracing all tasks")
         }
     }
 

@@ -32,7 +32,7 @@ public struct TraceSettings: Hashable, Sendable {
         do throws(WebAddress.Invalid) {
             _ = try WebAddress(url)
         } catch {
-            warnings.append("\(name) \(error), such as http://127.0.0.1:4318: no traces are sent")
+            warnings.append("\(name) \(error) (example: http://127.0.0.1:4318); trace export is disabled")
             return nil
         }
         self.url = url
@@ -41,7 +41,8 @@ public struct TraceSettings: Hashable, Sendable {
                 // A value may have blanks inside: `Authorization=Basic dXNl`.
                 let parts = pair.split(separator: "=", maxSplits: 1).map { $0.trimmingCharacters(in: .whitespaces) }
                 guard parts.count == 2, isName(parts[0]) else {
-                    warnings.append("\(list) must be NAME=VALUE, with commas between them: one is left out")
+                    warnings.append(
+                        "\(list) must be a comma-separated list of NAME=VALUE pairs; ignoring an invalid entry")
                     return nil
                 }
                 return (parts[0], parts[1].removingPercentEncoding ?? parts[1])

@@ -9,8 +9,8 @@ public enum ViewError: Error, Hashable, Sendable, CustomStringConvertible {
 
     public var description: String {
         switch self {
-        case .malformed(let what): "malformed view: \(what)"
-        case .illegalChange(let what): "illegal change of view: \(what)"
+        case .malformed(let what): "invalid cluster configuration: \(what)"
+        case .illegalChange(let what): "invalid change to the cluster configuration: \(what)"
         }
     }
 }
@@ -25,31 +25,38 @@ extension View {
             zip(holders, holders.dropFirst()).allSatisfy { $0.name < $1.name }
         }
 
-        try require(number >= 1, "its number is 0")
-        try require(members.count <= Limits.members, "\(members.count) members")
+        try require(number >= 1, "the view number is 0")
+        try require(members.count <= Limits.members, "too many members (\(members.count))")
         try require(
-            zip(members, members.dropFirst()).allSatisfy { $0.id.name < $1.id.name }, "members do not ascend by name")
-        try require((1...Limits.voters).contains(voters.count), "\(voters.count) voters")
-        try require(ascends(voters), "voters do not ascend by name")
+            zip(members, members.dropFirst()).allSatisfy { $0.id.name < $1.id.name }, "members are not sorted by name")
+        try require((1...Limits.voters).contains(voters.count), "invalid voter count (\(voters.count))")
+        try require(ascends(voters), "voters are not sorted by name")
         for voter in voters {
-            try require(member(voter.name)?.voter == voter, "voter \(voter) is not a member with that disk")
-        }
-        try require(tieMark == nil || voters.count == 2, "a mark of the tie-breaker with \(voters.count) voters")
-        try require(exits.count <= Limits.members, "\(exits.count) exits")
-        try require(zip(exits, exits.dropFirst()).allSatisfy { $0 < $1 }, "exits do not ascend")
-        try require(exits.allSatisfy { member($0) == nil }, "a member's exit")
-        try require(ledgers.count <= Limits.ledgers, "\(ledgers.count) ledgers")
-        try require(zip(ledgers, ledgers.dropFirst()).allSatisfy { $0.id < $1.id }, "ledgers do not ascend")
-        try require(nextLedger.rawValue >= 1, "the next ledger is L0")
-        for ledger in ledgers {
-            try require(ledger.id.rawValue >= 1 && ledger.id < nextLedger, "\(ledger.id) is not below \(nextLedger)")
-            try require(ledger.term >= .first, "\(ledger.id) has term \(ledger.term)")
-            try require(ledger.backups.count < Limits.replicas, "\(ledger.id) has \(ledger.backups.count) backups")
-            try require(ascends(ledger.backups), "backups of \(ledger.id) do not ascend by name")
             try require(
-                ledger.backups.allSatisfy { $0.name != ledger.primary.name }, "\(ledger.id) backs itself up")
+                member(voter.name)?.voter == voter,
+                "voter \(voter) does not match the name and data directory of any member")
         }
-        try require(shards.count == Limits.keyShards, "\(shards.count) key shards")
+        try require(tieMark == nil || voters.count == 2, "a tie-breaker mark requires 2 voters, found \(voters.count)")
+        try require(exits.count <= Limits.members, "too many departed nodes (\(exits.count))")
+        try require(zip(exits, exits.dropFirst()).allSatisfy { $0 < $1 }, "departed nodes are not sorted")
+        try require(exits.allSatisfy { member($0) == nil }, "a current member is listed as departed")
+        try require(ledgers.count <= Limits.ledgers, "too many ledgers (\(ledgers.count))")
+        try require(zip(ledgers, ledgers.dropFirst()).allSatisfy { $0.id < $1.id }, "ledgers are not sorted by ID")
+        try require(nextLedger.rawValue >= 1, "the next ledger ID is L0")
+        for ledger in ledgers {
+            try require(
+                ledger.id.rawValue >= 1 && ledger.id < nextLedger,
+                "ledger \(ledger.id) is not below the next ledger ID \(nextLedger)")
+            try require(ledger.term >= .first, "ledger \(ledger.id) has invalid term \(ledger.term)")
+            try require(
+                ledger.backups.count < Limits.replicas,
+                "ledger \(ledger.id) has too many replicas (\(ledger.backups.count))")
+            try require(ascends(ledger.backups), "the replicas of ledger \(ledger.id) are not sorted by name")
+            try require(
+                ledger.backups.allSatisfy { $0.name != ledger.primary.name },
+                "the primary of ledger \(ledger.id) is also listed as its replica")
+        }
+        try require(shards.count == Limits.keyShards, "invalid key shard count (\(shards.count))")
         if ledgers.isEmpty {
             try require(shards.allSatisfy { $0.rawValue == 0 }, "a key shard belongs to an unlisted ledger")
         } else {
@@ -57,13 +64,14 @@ extension View {
             try require(shards.allSatisfy(listed.contains), "a key shard belongs to an unlisted ledger")
             for move in moves {
                 let isMove = listed.contains(move.to) && shards[Int(move.shard.rawValue)] != move.to
-                try require(isMove, "a key shard is to move to where it is, or to an unlisted ledger")
+                try require(isMove, "a key shard move targets its current ledger or an unlisted ledger")
             }
         }
-        try require(!ledgers.isEmpty || moves.isEmpty, "a key shard is to move, and there is no ledger")
-        try require(zip(moves, moves.dropFirst()).allSatisfy { $0.shard < $1.shard }, "moves do not ascend by shard")
+        try require(!ledgers.isEmpty || moves.isEmpty, "a key shard move is planned, but there are no ledgers")
+        try require(
+            zip(moves, moves.dropFirst()).allSatisfy { $0.shard < $1.shard }, "key shard moves are not sorted by shard")
         try settings.validate()
-        try require(losses.count <= Limits.lostLedgers, "\(losses.count) losses")
+        try require(losses.count <= Limits.lostLedgers, "too many lost ledgers (\(losses.count))")
     }
 
     /// Throws unless this view may be proposed after `previous`: the rules that safety rests on, for any proposer.
@@ -77,44 +85,49 @@ extension View {
             guard holds else { throw .illegalChange(what()) }
         }
         try validate()
-        try require(cluster == previous.cluster, "another cluster")
+        try require(cluster == previous.cluster, "the view belongs to another cluster")
         let isForced = isForced(after: previous)
         for (shard, ledger) in previous.shards.enumerated() where shards[shard] != ledger && self.ledger(ledger) != nil
         {
             let isPlanned = previous.moves.contains { Int($0.shard.rawValue) == shard && $0.to == shards[shard] }
-            try require(isPlanned, "key shard \(shard) moves unplanned")
+            try require(isPlanned, "key shard \(shard) moved without a planned move")
         }
-        try require(number == previous.number &+ 1 || isForced, "view \(number) after view \(previous.number)")
+        try require(number == previous.number &+ 1 || isForced, "view \(number) cannot follow view \(previous.number)")
         let (firstNew, overflow) = previous.nextLedger.rawValue.addingReportingOverflow(
             isForced ? Limits.forcedLedgerJump : 0)
-        try require(!overflow && nextLedger.rawValue >= firstNew, "the next ledger falls, or leaves no gap")
         try require(
-            exits.allSatisfy { previous.member($0) != nil }, "the exit of one that was no member")
+            !overflow && nextLedger.rawValue >= firstNew,
+            "the next ledger ID decreased, or did not skip ahead in a forced view")
+        try require(
+            exits.allSatisfy { previous.member($0) != nil }, "a node is listed as departed but was never a member")
         for ledger in ledgers {
             guard let before = previous.ledger(ledger.id) else {
-                try require(ledger.id.rawValue >= firstNew, "the number of \(ledger.id) may have been used before")
-                try require(ledger.backups.isEmpty, "the new \(ledger.id) has backups that hold nothing")
+                try require(ledger.id.rawValue >= firstNew, "ledger ID \(ledger.id) may have been used before")
+                try require(ledger.backups.isEmpty, "new ledger \(ledger.id) lists replicas that have no data yet")
                 continue
             }
             let isPassedOn =
                 ledger.term > before.term && ledger.founder == ledger.primary && before.primary != before.founder
-            try require(ledger.founder == before.founder || isPassedOn, "\(ledger.id) changes its founder")
+            try require(ledger.founder == before.founder || isPassedOn, "the founder of ledger \(ledger.id) changed")
             if isForced {
                 let jump = number &- previous.number
                 try require(
-                    ledger.term.rawValue &- before.term.rawValue == jump, "the term of \(ledger.id) does not jump")
+                    ledger.term.rawValue &- before.term.rawValue == jump,
+                    "the term of ledger \(ledger.id) did not skip ahead in a forced view")
             }
             if ledger.term == before.term {
-                try require(ledger.primary == before.primary, "\(ledger.id) changes its primary within a term")
+                try require(
+                    ledger.primary == before.primary, "the primary of ledger \(ledger.id) changed within a term")
                 let process = previous.member(before.primary.name)?.id
                 try require(
                     !isAvailable(ledger) || member(ledger.primary.name)?.id == process,
-                    "a restarted primary of \(ledger.id) resumes its term")
+                    "the primary of ledger \(ledger.id) restarted without starting a new term")
             } else {
-                try require(ledger.term > before.term, "the term of \(ledger.id) falls")
+                try require(ledger.term > before.term, "the term of ledger \(ledger.id) decreased")
                 let listed = before.replicas
                 try require(
-                    ledger.replicas.allSatisfy(listed.contains), "a takeover of \(ledger.id) lists an unlisted replica")
+                    ledger.replicas.allSatisfy(listed.contains),
+                    "the failover of ledger \(ledger.id) names a node that was not one of its replicas")
             }
         }
     }

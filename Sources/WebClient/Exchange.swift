@@ -37,7 +37,7 @@ final class Exchange {
     }
 
     private static func of(_ pointer: UnsafeMutableRawPointer?) -> Exchange {
-        guard let pointer else { preconditionFailure("libcurl called back without its exchange") }
+        guard let pointer else { preconditionFailure("A libcurl callback has no exchange.") }
         return Unmanaged<Exchange>.fromOpaque(pointer).takeUnretainedValue()
     }
 
@@ -151,7 +151,7 @@ final class Exchange {
         headerLines += 1
         // `HTTPFields` traps at some 65,000.
         guard headerLines <= Limits.answerHeaders else {
-            refusal = .broken("the answer has more than \(Limits.answerHeaders) header lines")
+            refusal = .broken("the response has more than \(Limits.answerHeaders) header lines")
             return false
         }
         return true

@@ -33,7 +33,7 @@ public final class HTTPClient: @unchecked Sendable {
         self.authorities = authorities
         loop = try EventLoop(name: name)
         curl_global_init(Int(CURL_GLOBAL_DEFAULT))
-        guard let multi = curl_multi_init() else { throw SystemError(operation: "start libcurl", code: ENOMEM) }
+        guard let multi = curl_multi_init() else { throw SystemError(operation: "initialize libcurl", code: ENOMEM) }
         self.multi = multi
         apus_curl_limit(multi, max(1, connections))
         loop.start()
@@ -52,7 +52,7 @@ public final class HTTPClient: @unchecked Sendable {
     }
 
     private static func of(_ pointer: UnsafeMutableRawPointer?) -> HTTPClient {
-        guard let pointer else { preconditionFailure("libcurl called back without its client") }
+        guard let pointer else { preconditionFailure("A libcurl callback has no client.") }
         return Unmanaged<HTTPClient>.fromOpaque(pointer).takeUnretainedValue()
     }
 
@@ -96,7 +96,7 @@ public final class HTTPClient: @unchecked Sendable {
     ) {
         guard !ticket.isCancelled else { return done(.failure(.cancelled)) }
         guard let exchange = Exchange(question, rule: rule, done) else {
-            return done(.failure(.unreachable("libcurl has no memory")))
+            return done(.failure(.unreachable("libcurl is out of memory")))
         }
         trustCertificates(in: authorities, for: exchange.easy)
         exchanges[exchange.easy] = exchange

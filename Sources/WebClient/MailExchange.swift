@@ -39,7 +39,7 @@ final class MailExchange: @unchecked Sendable {
         for recipient in mail.recipients { recipients = curl_slist_append(recipients, "<\(recipient)>") }
         defer { curl_slist_free_all(recipients) }
         // Its cleanup is the first one: it still says goodbye.
-        guard let easy = curl_easy_init() else { return done(.failure(.unreachable("libcurl has no memory"))) }
+        guard let easy = curl_easy_init() else { return done(.failure(.unreachable("libcurl is out of memory"))) }
         defer { curl_easy_cleanup(easy) }
         apus_curl_set_pointer(easy, CURLOPT_ERRORBUFFER, problem)
         apus_curl_set_headers(easy, CURLOPT_MAIL_RCPT, recipients)
@@ -59,7 +59,7 @@ final class MailExchange: @unchecked Sendable {
     private var mayBeOpen: Bool { mail.user == nil && mail.certificates == nil && mail.server.hasPrefix("smtp:") }
 
     private static func of(_ pointer: UnsafeMutableRawPointer?) -> MailExchange {
-        guard let pointer else { preconditionFailure("libcurl called back without its mail") }
+        guard let pointer else { preconditionFailure("A libcurl callback has no mail exchange.") }
         return Unmanaged<MailExchange>.fromOpaque(pointer).takeUnretainedValue()
     }
 

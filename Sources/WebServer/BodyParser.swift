@@ -30,9 +30,11 @@ struct BodyParser {
         let lengths = head.headers[values: .contentLength]
         let codings = head.headers[values: .transferEncoding]
         guard codings.isEmpty else {
-            guard lengths.isEmpty else { throw .malformed("Content-Length and Transfer-Encoding exclude each other") }
+            guard lengths.isEmpty else {
+                throw .malformed("Content-Length and Transfer-Encoding cannot be used together")
+            }
             guard codings.count == 1, codings[0].lowercased() == "chunked" else {
-                throw .malformed("the only Transfer-Encoding is chunked")
+                throw .malformed("unsupported Transfer-Encoding; only chunked is supported")
             }
             declared = nil
             state = .chunkHead
@@ -66,7 +68,7 @@ struct BodyParser {
                 let digits = line.prefix { $0 != UInt8(ascii: ";") && $0 != 0x20 && $0 != 0x09 }
                 guard !digits.isEmpty, digits.count <= 8, digits.allSatisfy(Self.isHexadecimal),
                     let size = Int(String(decoding: digits, as: UTF8.self), radix: 16)
-                else { throw .malformed("a chunk's size is not a hexadecimal number") }
+                else { throw .malformed("the chunk size is not a hexadecimal number") }
                 guard count + size <= limit else { throw .bodyTooLarge }
                 state = size == 0 ? .trailer(0) : .chunk(size)
             case .chunk(let rest):
@@ -74,7 +76,7 @@ struct BodyParser {
                 state = taken == rest ? .chunkEnd : .chunk(rest - taken)
             case .chunkEnd:
                 guard let line = try line(&bytes) else { return }
-                guard line.isEmpty else { throw .malformed("a chunk is longer than it says") }
+                guard line.isEmpty else { throw .malformed("a chunk is longer than its declared size") }
                 state = .chunkHead
             case .trailer(let lines):
                 guard let line = try line(&bytes) else { return }
@@ -99,9 +101,11 @@ struct BodyParser {
     /// The next line without its end; nil if it has not come whole.
     private func line(_ bytes: inout ArraySlice<UInt8>) throws(RequestFault) -> ArraySlice<UInt8>? {
         let end = bytes.firstIndex(of: 10) ?? bytes.endIndex
-        guard end - bytes.startIndex <= Self.lineBytes else { throw .malformed("a line between chunks is too long") }
+        guard end - bytes.startIndex <= Self.lineBytes else {
+            throw .malformed("a chunk size or trailer line is too long")
+        }
         guard end < bytes.endIndex else { return nil }
-        guard end > bytes.startIndex, bytes[end - 1] == 13 else { throw .malformed("a line ends with CR LF") }
+        guard end > bytes.startIndex, bytes[end - 1] == 13 else { throw .malformed("lines must end with CRLF") }
         defer { bytes = bytes[(end + 1)...] }
         return bytes[..<(end - 1)]
     }

@@ -13,11 +13,11 @@ struct HeadParser {
     mutating func parse(_ bytes: ArraySlice<UInt8>) throws(RequestFault) -> (RequestHead, length: Int)? {
         // Some clients end a body with a line of its own.
         let start = bytes.firstIndex { $0 != UInt8(ascii: "\r") && $0 != UInt8(ascii: "\n") } ?? bytes.endIndex
-        guard start - bytes.startIndex <= 16 else { throw .malformed("empty lines instead of a request") }
+        guard start - bytes.startIndex <= 16 else { throw .malformed("too many empty lines before the request line") }
         let text = bytes[start...]
         guard let end = endOfHead(text, from: max(start, bytes.startIndex + searched)) else {
             guard !Self.hasEmptyLine(text[max(start, bytes.startIndex + searched)...]) else {
-                throw .malformed("a line ends with CR LF")
+                throw .malformed("lines must end with CRLF")
             }
             searched = max(0, bytes.count - 3)
             // Its last three bytes may be of the empty line, which does not count.
@@ -63,20 +63,20 @@ struct HeadParser {
 
     private static func read(_ head: ArraySlice<UInt8>, _ limits: ServerLimits) throws(RequestFault) -> RequestHead {
         var lines = Lines(rest: head)
-        guard let first = try lines.next() else { throw .malformed("there is no request line") }
+        guard let first = try lines.next() else { throw .malformed("the request line is missing") }
         let parts = first.split(separator: UInt8(ascii: " "), omittingEmptySubsequences: false)
-        guard parts.count == 3 else { throw .malformed("a request line is METHOD TARGET HTTP/1.1") }
+        guard parts.count == 3 else { throw .malformed("the request line must have the form METHOD TARGET HTTP/1.1") }
         guard parts[0].count <= 32, let method = HTTPRequest.Method(text(parts[0])) else {
-            throw .malformed("the method is not a token")
+            throw .malformed("the method contains invalid characters")
         }
         let isCurrent: Bool
         switch text(parts[2]) {
         case "HTTP/1.1": isCurrent = true
         case "HTTP/1.0": isCurrent = false
-        default: throw .malformed("the version is neither HTTP/1.1 nor HTTP/1.0")
+        default: throw .malformed("unsupported HTTP version; use HTTP/1.1 or HTTP/1.0")
         }
         guard !parts[1].isEmpty, parts[1].allSatisfy({ $0 > 0x20 && $0 != 0x7F }) else {
-            throw .malformed("the target has characters that belong encoded")
+            throw .malformed("the request target contains characters that must be percent-encoded")
         }
         guard parts[1].count <= limits.targetBytes else { throw .targetTooLong }
         var headers = HTTPFields()
@@ -89,12 +89,12 @@ struct HeadParser {
         let (target, host) = target(text(parts[1]))
         var head = RequestHead(method, target, headers: headers)
         guard headers.count(where: { $0.name == RequestHead.hostField }) <= 1 else {
-            throw .malformed("there is more than one Host field")
+            throw .malformed("the request has more than one Host header")
         }
         // Who names it twice means the one in the target (RFC 9112, section 3.2.2).
         if let host { head.host = host }
         guard head.host?.utf8.allSatisfy(isOfHost) ?? true else {
-            throw .malformed("the Host field is no name or address of a host, with or without a port")
+            throw .malformed("the Host header must be a host name or IP address, with an optional port")
         }
         head.isOld = !isCurrent
         // Chunks are unknown to HTTP/1.0, so something on the way may have taken them for the body.
@@ -105,17 +105,17 @@ struct HeadParser {
 
     private static func field(_ line: ArraySlice<UInt8>) throws(RequestFault) -> HTTPField {
         guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else {
-            throw .malformed("a header field has no colon")
+            throw .malformed("a header line has no colon")
         }
         // A name that is a token has no space in it either: not before the colon, nor at the begin of a folded line.
         guard let name = HTTPField.Name(text(line[..<colon])) else {
-            throw .malformed("the name of a header field is not a token")
+            throw .malformed("a header name contains invalid characters")
         }
         var value = line[(colon + 1)...]
         while let byte = value.first, byte == 0x20 || byte == 0x09 { value.removeFirst() }
         while let byte = value.last, byte == 0x20 || byte == 0x09 { value.removeLast() }
         guard value.allSatisfy({ $0 >= 0x20 && $0 != 0x7F || $0 == 0x09 }) else {
-            throw .malformed("a header field has control characters")
+            throw .malformed("a header value contains control characters")
         }
         return HTTPField(name: name, value: text(value))
     }
@@ -164,7 +164,7 @@ struct HeadParser {
                 isAtEnd = true
             } else {
                 guard rest[end] == 13, end + 1 < rest.endIndex, rest[end + 1] == 10 else {
-                    throw .malformed("a line ends with CR LF")
+                    throw .malformed("lines must end with CRLF")
                 }
                 rest = rest[(end + 2)...]
             }

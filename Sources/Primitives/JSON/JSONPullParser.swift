@@ -54,7 +54,7 @@ public struct JSONPullParser: Sendable {
     /// What comes next, without consuming it.
     public mutating func peek() throws(JSONError) -> Kind {
         skipWhitespace()
-        guard position < end else { throw failure("ends where a value should be") }
+        guard position < end else { throw failure("unexpected end of input; expected a value") }
         switch bytes[position] {
         case UInt8(ascii: "{"): return .object
         case UInt8(ascii: "["): return .array
@@ -62,7 +62,7 @@ public struct JSONPullParser: Sendable {
         case UInt8(ascii: "-"), UInt8(ascii: "0")...UInt8(ascii: "9"): return .number
         case UInt8(ascii: "t"), UInt8(ascii: "f"): return .boolean
         case UInt8(ascii: "n"): return .null
-        default: throw failure("not a value")
+        default: throw failure("expected a JSON value")
         }
     }
 
@@ -104,7 +104,7 @@ public struct JSONPullParser: Sendable {
     /// Nothing but white space may be left.
     public mutating func finish() throws(JSONError) {
         skipWhitespace()
-        guard position == end else { throw failure("more bytes after the end of the value") }
+        guard position == end else { throw failure("unexpected data after the JSON value") }
     }
 
     // MARK: Objects and arrays
@@ -127,7 +127,9 @@ public struct JSONPullParser: Sendable {
 
     private mutating func scanKey(isFirst: inout Bool) throws(JSONError) -> ScannedString? {
         guard try nextMember(isFirst: &isFirst, closing: UInt8(ascii: "}")) else { return nil }
-        guard position < end, bytes[position] == UInt8(ascii: "\"") else { throw failure("expected a key in quotes") }
+        guard position < end, bytes[position] == UInt8(ascii: "\"") else {
+            throw failure("expected a field name in double quotes")
+        }
         let key = try scanString()
         skipWhitespace()
         try expect(UInt8(ascii: ":"))
@@ -142,7 +144,7 @@ public struct JSONPullParser: Sendable {
     private mutating func nextMember(isFirst: inout Bool, closing: UInt8) throws(JSONError) -> Bool {
         skipWhitespace()
         guard position < end else {
-            throw failure("ends inside \(closing == UInt8(ascii: "}") ? "an object" : "an array")")
+            throw failure("unterminated \(closing == UInt8(ascii: "}") ? "object" : "array")")
         }
         if bytes[position] == closing {
             position += 1
@@ -155,7 +157,7 @@ public struct JSONPullParser: Sendable {
             }
             position += 1
             skipWhitespace()
-            if position < end, bytes[position] == closing { throw failure("a comma before the end") }
+            if position < end, bytes[position] == closing { throw failure("trailing comma") }
         }
         isFirst = false
         return true
@@ -217,8 +219,10 @@ public struct JSONPullParser: Sendable {
 
     private mutating func literal(_ text: StaticString) throws(JSONError) {
         let length = text.utf8CodeUnitCount
-        guard end - position >= length else { throw failure("not a value") }
-        for index in 0..<length where bytes[position + index] != text.utf8Start[index] { throw failure("not a value") }
+        guard end - position >= length else { throw failure("expected a JSON value") }
+        for index in 0..<length where bytes[position + index] != text.utf8Start[index] {
+            throw failure("expected a JSON value")
+        }
         position += length
     }
 
@@ -227,7 +231,7 @@ public struct JSONPullParser: Sendable {
         if bytes[position] == UInt8(ascii: "-") { position += 1 }
         if position < end, bytes[position] == UInt8(ascii: "0") {
             position += 1
-            if position < end, isDigit(bytes[position]) { throw failure("a number with a leading zero") }
+            if position < end, isDigit(bytes[position]) { throw failure("leading zero in a number") }
         } else {
             try scanDigits()
         }
@@ -277,28 +281,28 @@ public struct JSONPullParser: Sendable {
             } else if byte >= 0x20 {
                 position += 1
             } else {
-                throw failure("a control character in a string")
+                throw failure("unescaped control character in a string")
             }
         }
-        throw failure("ends inside a string")
+        throw failure("unterminated string")
     }
 
     private mutating func scanEscape() throws(JSONError) {
-        guard position + 1 < end else { throw failure("ends inside a string") }
+        guard position + 1 < end else { throw failure("unterminated string") }
         switch bytes[position + 1] {
         case UInt8(ascii: "\""), UInt8(ascii: "\\"), UInt8(ascii: "/"), UInt8(ascii: "b"), UInt8(ascii: "f"),
             UInt8(ascii: "n"), UInt8(ascii: "r"), UInt8(ascii: "t"):
             position += 2
         case UInt8(ascii: "u"):
-            guard let unit = codeUnit(at: position) else { throw failure("\\u without four hexadecimal digits") }
+            guard let unit = codeUnit(at: position) else { throw failure("expected four hexadecimal digits after \\u") }
             if unit & 0xF800 == 0xD800 {
                 guard unit < 0xDC00, let low = codeUnit(at: position + 6), low & 0xFC00 == 0xDC00 else {
-                    throw failure("half of a surrogate pair")
+                    throw failure("unpaired UTF-16 surrogate")
                 }
                 position += 6
             }
             position += 6
-        default: throw failure("an unknown escape")
+        default: throw failure("invalid escape sequence")
         }
     }
 
@@ -331,10 +335,10 @@ public struct JSONPullParser: Sendable {
         case 0xF0: (second, length) = (0x90...0xBF, 4)
         case 0xF1...0xF3: (second, length) = (0x80...0xBF, 4)
         case 0xF4: (second, length) = (0x80...0x8F, 4)
-        default: throw failure("not UTF-8")
+        default: throw failure("invalid UTF-8")
         }
-        guard position + length <= end, second.contains(bytes[position + 1]) else { throw failure("not UTF-8") }
-        for index in 2..<max(length, 2) where bytes[position + index] & 0xC0 != 0x80 { throw failure("not UTF-8") }
+        guard position + length <= end, second.contains(bytes[position + 1]) else { throw failure("invalid UTF-8") }
+        for index in 2..<max(length, 2) where bytes[position + index] & 0xC0 != 0x80 { throw failure("invalid UTF-8") }
         position += length
     }
 

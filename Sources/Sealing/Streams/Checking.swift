@@ -40,7 +40,9 @@ private final class Checking: TLSRole {
 
     func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
         // OpenSSL takes an empty name for the wish to check none.
-        guard !name.isEmpty else { throw TLSFailure("there is no name to check its certificate by") }
+        guard !name.isEmpty else {
+            throw TLSFailure("no host name was given to verify the server's certificate against")
+        }
         let session = try TLSSession(trust.context, isDialler: true)
         guard X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(session.ssl), name) != 1 else { return session }
         // By default OpenSSL falls back to the common name, which RFC 9525 forbids.

@@ -105,7 +105,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         }
         switch network.role.acceptPlain(from: remote) {
         case .taken: begin(.plain)
-        case .closed: fail(problem(TLSFailure("it does not speak TLS")))
+        case .closed: fail(problem(TLSFailure("the client did not start a TLS handshake")))
         case .answered(let answer):
             // Closing at once would reset the connection if more comes, and the answer would be lost.
             phase = .turnedAway
@@ -345,6 +345,6 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private func problem(_ failure: TLSFailure) -> SystemError { problem(EPROTO, failure.description) }
 
     private func problem(_ code: Int32, _ advice: String = "") -> SystemError {
-        SystemError(operation: "speak TLS with \(remote?.description ?? "a client")", code: code, advice: advice)
+        SystemError(operation: "use TLS with \(remote?.description ?? "a client")", code: code, advice: advice)
     }
 }

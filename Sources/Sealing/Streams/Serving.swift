@@ -80,8 +80,8 @@ final class Serving: TLSRole, @unchecked Sendable {
 
     func acceptPlain(from remote: Address?) -> PlainWelcome {
         let body =
-            #"{"type":"/docs#malformed-request","title":"The request is not encrypted","status":400,"#
-            + #""detail":"this port speaks TLS: begin its address with https://"}"#
+            #"{"type":"/docs#malformed-request","title":"TLS required","status":400,"#
+            + #""detail":"this port requires TLS; use an https:// URL"}"#
         let head =
             "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nCache-Control: no-store\r\n"
             + "Content-Length: \(body.utf8.count)\r\nConnection: close\r\n\r\n"

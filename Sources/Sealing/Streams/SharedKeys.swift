@@ -157,6 +157,8 @@ final class SharedKeyHandshake {
 
     /// Throws unless the key was used. The system's `openssl.cnf` can give every context a certificate, and authorities.
     func confirm(_ session: TLSSession) throws(TLSFailure) {
-        guard key != nil, SSL_session_reused(session.ssl) == 1 else { throw TLSFailure("no cluster key was used") }
+        guard key != nil, SSL_session_reused(session.ssl) == 1 else {
+            throw TLSFailure("the peer did not authenticate with a cluster key")
+        }
     }
 }

@@ -10,18 +10,18 @@ extension TLSContext {
     ///   - key: PEM, not encrypted.
     /// - Returns: the validity of the own certificate, followed by that of its intermediate certificates.
     func show(_ chain: [UInt8], key: [UInt8]) throws(TLSFailure) -> [CertificateValidity] {
-        let certificates = try Certificates(chain, called: "the certificate's file")
+        let certificates = try Certificates(chain, called: "the certificate file")
         defer { withExtendedLifetime(certificates) {} }
         let own = certificates.all[0]
         // Without a callback OpenSSL would ask the terminal for a passphrase.
         guard let secret = Self.reading(key, { PEM_read_bio_PrivateKey($0, nil, { _, _, _, _ in -1 }, nil) }) else {
             ERR_clear_error()
-            throw TLSFailure("the key's file has no whole private key in PEM, or one with a passphrase")
+            throw TLSFailure("the key file must contain a complete PEM private key without a passphrase")
         }
         defer { EVP_PKEY_free(secret) }
         guard X509_check_private_key(own, secret) == 1 else {
             ERR_clear_error()
-            throw TLSFailure("the key is not that of the first certificate in the file")
+            throw TLSFailure("the private key does not match the first certificate in the certificate file")
         }
         try TLSFailure.check(SSL_CTX_use_certificate(pointer, own))
         try TLSFailure.check(SSL_CTX_use_PrivateKey(pointer, secret))
@@ -53,7 +53,7 @@ extension TLSContext {
             }
             return
         }
-        let certificates = try Certificates(authorities, called: "the authority's file")
+        let certificates = try Certificates(authorities, called: "the CA file")
         let store = SSL_CTX_get_cert_store(pointer)
         for one in certificates.all { try TLSFailure.check(X509_STORE_add_cert(store, one)) }
         withExtendedLifetime(certificates) {}
@@ -92,8 +92,8 @@ private final class Certificates {
         // OpenSSL takes half of a first line for a comment.
         let last = text.split(separator: UInt8(ascii: "\n")).last ?? []
         let isCut = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
-        guard text.isEmpty || isAtEnd, !isCut else { throw TLSFailure("\(name) is cut off, or damaged") }
-        guard !all.isEmpty else { throw TLSFailure("\(name) has no certificate in PEM") }
+        guard text.isEmpty || isAtEnd, !isCut else { throw TLSFailure("\(name) is truncated or damaged") }
+        guard !all.isEmpty else { throw TLSFailure("\(name) contains no PEM certificate") }
     }
 
     /// The first certificate and its issuers, as a client would chain them.

@@ -7,7 +7,7 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
     init(_ description: String) { self.description = description }
 
     /// The first reason that OpenSSL has noted on this thread. The notes are cleared.
-    static func noted(or other: String = "OpenSSL names no reason") -> TLSFailure {
+    static func noted(or other: String = "unknown OpenSSL error") -> TLSFailure {
         defer { ERR_clear_error() }
         return TLSFailure(ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? other)
     }

@@ -30,9 +30,13 @@ enum PlainWelcome {
 
 extension TLSRole {
     var patience: Duration? { nil }
-    func dial(_ address: Address) throws(TLSFailure) -> TLSSession? { throw TLSFailure("this network only listens") }
+    func dial(_ address: Address) throws(TLSFailure) -> TLSSession? {
+        throw TLSFailure("this TLS configuration only accepts incoming connections")
+    }
     func admits(_ stream: SecureStream) -> Bool { true }
-    func accept() throws(TLSFailure) -> TLSSession { throw TLSFailure("this network only dials") }
+    func accept() throws(TLSFailure) -> TLSSession {
+        throw TLSFailure("this TLS configuration only makes outgoing connections")
+    }
     func acceptPlain(from remote: Address?) -> PlainWelcome { .closed }
     func handshakeFailed(_ session: TLSSession, with remote: Address?, _ failure: TLSFailure?) {}
 }

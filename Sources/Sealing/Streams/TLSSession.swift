@@ -71,7 +71,7 @@ final class TLSSession {
         let verdict = SSL_get_verify_result(ssl)
         guard verdict != Int(X509_V_OK) else { throw .noted() }
         ERR_clear_error()
-        throw TLSFailure("its certificate is refused: " + String(cString: X509_verify_cert_error_string(verdict)))
+        throw TLSFailure("certificate verification failed: " + String(cString: X509_verify_cert_error_string(verdict)))
     }
 
     /// Decrypts whole records only, so that nothing readable stays inside of OpenSSL.
@@ -86,7 +86,10 @@ final class TLSSession {
             let result = SSL_read(ssl, plain.baseAddress?.advanced(by: count), Int32(Self.recordBytes))
             guard receivedUpdates <= Self.updatesInARow else {
                 ERR_clear_error()
-                return (count, .failed(TLSFailure("more than \(Self.updatesInARow) key updates in a row")))
+                return (
+                    count,
+                    .failed(TLSFailure("the peer sent more than \(Self.updatesInARow) consecutive TLS key updates"))
+                )
             }
             guard result > 0 else {
                 switch SSL_get_error(ssl, result) {

@@ -16,7 +16,11 @@ final class BackupFolder: BackupShelf {
         let below = try fields.string("folder")
         guard below.map(Self.isName) ?? true else {
             throw fields.failure(
-                "folder", "must be a name of letters, digits, - and _: it lies in the node's --backups")
+                "folder",
+                """
+                must contain only letters, digits, - and _; it names a subdirectory of the node's --backups \
+                directory
+                """)
         }
         let folder = URL(fileURLWithPath: root).appending(path: below ?? "").standardizedFileURL
         path = folder.path
@@ -27,10 +31,13 @@ final class BackupFolder: BackupShelf {
         guard !folder.resolvingSymlinksInPath().pathComponents.starts(with: work) else {
             throw HandlerError(
                 type: "file_error",
-                message: "\(path) is in the work folder, whose files any task can read: give the node other --backups",
+                message: """
+                    \(path) is inside the work directory, where any task could read the backup; set --backups to \
+                    another directory
+                    """,
                 isRetryable: false)
         }
-        file = try Descriptor(open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600), "make", temporary)
+        file = try Descriptor(open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600), "create", temporary)
     }
 
     /// Of an attempt that has failed nothing stays.

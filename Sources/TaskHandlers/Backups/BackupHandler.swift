@@ -35,7 +35,7 @@ public final class BackupHandler: TaskHandler {
             payload == .null ? .object([]) : payload, at: "payload", known: ["folder", "keep", "url", "headers"])
         let isUpload = fields.value("url") != nil
         if let other = (isUpload ? ["folder", "keep"] : ["headers"]).first(where: { fields.value($0) != nil }) {
-            throw fields.failure(other, isUpload ? "cannot be given together with \"url\"" : "needs \"url\"")
+            throw fields.failure(other, isUpload ? "cannot be combined with \"url\"" : "requires \"url\"")
         }
         let first = try await page(after: nil)
         let name = try BackupName(first)
@@ -61,7 +61,9 @@ public final class BackupHandler: TaskHandler {
 
     /// Asks again during a takeover: a new attempt would begin with the first page.
     private func page(after cursor: String?) async throws -> BackupPage {
-        guard let service = service.withLock({ $0 }) else { throw Self.failure("this process is no node") }
+        guard let service = service.withLock({ $0 }) else {
+            throw Self.failure("backups can run only inside a node process")
+        }
         let deadline = ContinuousClock.now + Limits.pagePatience
         while true {
             try Task.checkCancellation()
@@ -70,7 +72,8 @@ public final class BackupHandler: TaskHandler {
             } catch {
                 switch error {
                 case .unavailable(let reason): if ContinuousClock.now > deadline { throw Self.failure(reason) }
-                case .tooOld(let node): throw Self.failure("\(node) runs a version that does not know backups")
+                case .tooOld(let node):
+                    throw Self.failure("\(node) runs a version of Apus that does not support backups; upgrade it")
                 case .invalid, .refused, .full: throw Self.failure("\(error)")
                 }
             }

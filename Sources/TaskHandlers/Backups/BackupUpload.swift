@@ -47,7 +47,10 @@ struct BackupUpload: BackupShelf {
             throw HandlerError(
                 type: "too_large",
                 message:
-                    "the backup has more than \(Self.wholeBytes) bytes: put {part} into payload.url, to send it in parts",
+                    """
+                    the backup is larger than \(Self.wholeBytes) bytes; add {part} to payload.url to upload it in \
+                    parts
+                    """,
                 isRetryable: false)
         }
         body += lines
@@ -71,7 +74,10 @@ struct BackupUpload: BackupShelf {
             throw HandlerError(
                 type: "http_status",
                 message:
-                    "PUT \(request.address.withoutQuery) answered \(answer.status): \(String(decoding: said, as: UTF8.self))",
+                    """
+                    PUT \(request.address.withoutQuery) returned HTTP \(answer.status): \
+                    \(String(decoding: said, as: UTF8.self))
+                    """,
                 isRetryable: [408, 409, 425, 429].contains(answer.status) || answer.status >= 500)
         }
         parts += 1

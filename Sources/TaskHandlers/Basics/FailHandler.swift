@@ -16,7 +16,7 @@ struct FailHandler: TaskHandler {
         let fields = try Fields(
             payload == .null ? .object([]) : payload, at: "payload",
             known: ["message", "retryable", "times", "retry_after", RunRecord.fieldName])
-        let message = try fields.string("message") ?? "asked to fail"
+        let message = try fields.string("message") ?? "failed on purpose"
         guard message.utf8.count <= Limits.errorBytes else {
             throw fields.failure("message", "is longer than \(Limits.errorBytes) bytes")
         }

@@ -21,14 +21,14 @@ struct ForEachHandler: TaskHandler {
         guard let workflow = attempt.workflow else {
             throw HandlerError(
                 type: "not_in_workflow",
-                message: "\"for_each\" adds tasks to the workflow that it is a part of: submit it in one",
+                message: "a \"for_each\" task must be submitted as a step of a workflow",
                 isRetryable: false)
         }
         let fields = try Fields(
             try JSONParser.parse(attempt.payload), at: "payload",
             known: ["task_type", "items", "from", "then", "group"])
         guard let type = try fields.string("task_type") else {
-            throw fields.failure("task_type", "is missing: which tasks are to be added?")
+            throw fields.failure("task_type", "is required; set it to the type of the tasks to create")
         }
         let items = try await items(fields, attempt)
         var tasks = items.enumerated().map { index, item in
@@ -43,7 +43,10 @@ struct ForEachHandler: TaskHandler {
             // Before any is added: the parts that came first would run.
             if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
                 throw HandlerError.invalidPayload(
-                    "item \(place) has \(tasks[place].payload.count) bytes, a payload may have \(Limits.payloadBytes)")
+                    """
+                    item \(place) is \(tasks[place].payload.count) bytes, which exceeds the payload limit of \
+                    \(Limits.payloadBytes)
+                    """)
             }
             for place in tasks.indices { tasks[place].group = group }
             for part in tasks.parts(within: Self.part, cost: { $0.payload.count + Self.taskBytes }) {
@@ -81,7 +84,7 @@ struct ForEachHandler: TaskHandler {
     private func group(_ fields: Fields) throws(HandlerError) -> String? {
         guard let name = try fields.string("group") else { return nil }
         guard (1...Limits.nameBytes).contains(name.utf8.count) else {
-            throw fields.failure("group", "must have 1 to \(Limits.nameBytes) bytes, has \(name.utf8.count)")
+            throw fields.failure("group", "must be 1 to \(Limits.nameBytes) bytes long, got \(name.utf8.count)")
         }
         return name
     }
@@ -100,22 +103,23 @@ struct ForEachHandler: TaskHandler {
     private func items(_ fields: Fields, _ attempt: TaskAttempt) async throws -> [JSONValue] {
         let from = try fields.string("from")
         if let given = fields.value("items") {
-            guard from == nil else { throw fields.failure("from", "cannot be given together with \"items\"") }
+            guard from == nil else { throw fields.failure("from", "cannot be combined with \"items\"") }
             return try list(given, "payload.items")
         }
         guard attempt.parents.count == 1, let parent = attempt.parents.first else {
             throw fields.failure(
-                "items", "is missing, and the task depends on \(attempt.parents.count) tasks, not on one with a result")
+                "items",
+                "is required unless the task has exactly one dependency; this task has \(attempt.parents.count)")
         }
         guard let result = try await attempt.result(of: parent) else {
-            throw HandlerError.invalidPayload("task \(parent.id), which it depends on, has returned nothing")
+            throw HandlerError.invalidPayload("dependency \(parent.id) returned no result")
         }
         let value = try JSONParser.parse(result)
         guard let from else { return try list(value, "the result of task \(parent.id)") }
         guard case .object(let members) = value, let member = members.last(where: { $0.name == from }) else {
-            throw HandlerError.invalidPayload("the result of task \(parent.id) has no member \"\(from)\"")
+            throw HandlerError.invalidPayload("the result of task \(parent.id) has no field \"\(from)\"")
         }
-        return try list(member.value, "member \"\(from)\" of the result of task \(parent.id)")
+        return try list(member.value, "field \"\(from)\" in the result of task \(parent.id)")
     }
 
     private func list(_ value: JSONValue, _ place: String) throws(HandlerError) -> [JSONValue] {
@@ -124,7 +128,10 @@ struct ForEachHandler: TaskHandler {
         }
         guard items.count <= Limits.groupedSteps else {
             throw .invalidPayload(
-                "\(place) has \(items.count) items; the groups of a workflow have at most \(Limits.groupedSteps) tasks in all"
+                """
+                \(place) has \(items.count) items, but the groups of a workflow are limited to \
+                \(Limits.groupedSteps) tasks in total
+                """
             )
         }
         return items

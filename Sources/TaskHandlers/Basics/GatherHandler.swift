@@ -43,7 +43,8 @@ struct GatherHandler: TaskHandler {
         guard json.count <= Limits.resultBytes else {
             throw HandlerError(
                 type: "result_too_large",
-                message: "the results of its parents have more than the \(Limits.resultBytes) bytes of a result",
+                message:
+                    "the combined results of the dependencies exceed the result limit of \(Limits.resultBytes) bytes",
                 isRetryable: false)
         }
     }

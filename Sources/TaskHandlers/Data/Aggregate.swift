@@ -31,11 +31,11 @@ struct Aggregate: Sendable {
         self.place = place
         operation = try fields.required("op", try fields.choice("op", Operation.self))
         column = try fields.string("column")
-        guard operation == .count || column != nil else { throw fields.failure("column", "is missing") }
+        guard operation == .count || column != nil else { throw fields.failure("column", "is required") }
         name = try fields.string("as") ?? [operation.rawValue, column].compactMap(\.self).joined(separator: "_")
         ddof = try fields.integer("ddof", in: 0...1) ?? 0
         if fields.value("ddof") != nil, operation != .std, operation != .variance {
-            throw fields.failure("ddof", "is for \"std\" and \"var\" only")
+            throw fields.failure("ddof", "applies only to \"std\" and \"var\"")
         }
     }
 
@@ -53,12 +53,15 @@ struct Aggregate: Sendable {
         let shown = column.odd.map { ", such as \($0.shown)" } ?? ""
         var cure = ""
         if column.scale?.unit == WrittenTime.short {
-            cure = ": say in payload.input \"types\": {\"\(column.name)\": \"time\"} if these are hours and minutes"
+            cure = "; if these are hours and minutes, set \"types\": {\"\(column.name)\": \"time\"} in payload.input"
         } else if column.kind == .mixed, let odd = column.odd, case .text = odd.cell {
-            cure = ": set \"missing\": [\(odd.cell.shown)] in payload.input if that stands for no value"
+            cure = "; if that marks a missing value, set \"missing\": [\(odd.cell.shown)] in payload.input"
         }
         throw .invalidPayload(
-            "\(place): \(operation.rawValue) takes numbers, but the column \"\(column.name)\" holds \(kind)\(shown)\(cure)"
+            """
+            \(place): \(operation.rawValue) requires numbers, but column "\(column.name)" contains \
+            \(kind)\(shown)\(cure)
+            """
         )
     }
 
@@ -81,7 +84,7 @@ struct Aggregate: Sendable {
         if case .number(let value) = cell, !value.isFinite {
             throw HandlerError(
                 type: "not_finite",
-                message: "\(place): the \(operation.rawValue) of \"\(column ?? "")\" is beyond a double",
+                message: "\(place): the \(operation.rawValue) of \"\(column ?? "")\" overflows a 64-bit float",
                 isRetryable: false)
         }
         return cell

@@ -48,20 +48,23 @@ struct CSVReader {
         var isPlain = true
         for byte in content where byte == 0 || byte > 0x7E { isPlain = false }
         if isPlain { return }
-        if content.contains(0) { throw failure("has a character with the number 0: save it as UTF-8") }
+        if content.contains(0) { throw failure("contains a NUL character; save the file as UTF-8") }
         guard String(validating: content, as: UTF8.self) != nil else {
             throw failure(
-                "is not UTF-8: save it as that, or say \"encoding\": \"windows-1252\" if an older program made it")
+                """
+                is not valid UTF-8; save the file as UTF-8, or set "encoding": "windows-1252" if it uses that \
+                encoding
+                """)
         }
     }
 
     func text(_ field: Int) throws(HandlerError) -> String {
-        guard let text = String(validating: self[field], as: UTF8.self) else { throw failure("is not UTF-8") }
+        guard let text = String(validating: self[field], as: UTF8.self) else { throw failure("is not valid UTF-8") }
         return text
     }
 
     func failure(_ what: String) -> HandlerError {
-        .invalidPayload("\(place): the record in line \(start) \(what)")
+        .invalidPayload("\(place): the record on line \(start) \(what)")
     }
 
     // MARK: Reading
@@ -122,8 +125,8 @@ struct CSVReader {
             throw HandlerError(
                 type: "too_large",
                 message:
-                    "\(place): the record in line \(start) has more than \(HandlerLimits.recordBytes) bytes: is a quote "
-                    + "not closed?", isRetryable: false)
+                    "\(place): the record on line \(start) is longer than \(HandlerLimits.recordBytes) "
+                    + "bytes; check for an unclosed quote", isRetryable: false)
         }
     }
 
@@ -138,7 +141,7 @@ struct CSVReader {
         position += 1
         let first = content.count
         while true {
-            guard let byte = try peek() else { throw failure("has a quote that is not closed") }
+            guard let byte = try peek() else { throw failure("has an unclosed quote") }
             guard byte == UInt8(ascii: "\"") else {
                 try takeRun { $0 == UInt8(ascii: "\"") }
                 continue
@@ -156,7 +159,7 @@ struct CSVReader {
         }
         let next = try peek()
         guard next == nil || next == delimiter || Self.isLineEnd(next) else {
-            throw failure("has something after a closing quote (a quote inside a field is written twice)")
+            throw failure("has characters after a closing quote; escape a quote inside a field by doubling it")
         }
     }
 }

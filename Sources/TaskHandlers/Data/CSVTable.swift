@@ -62,15 +62,18 @@ struct CSVTable: RowSource {
         guard !names.isEmpty else { throw HandlerError.invalidPayload("\(place) has no header and no rows") }
         try Column.checkNames(
             names.filter { !$0.isEmpty }, place,
-            cure: ": name all with \"columns\" in payload.input, or say \"header\": false if that line has values")
+            cure: """
+                ; list the column names in payload.input.columns, or set "header": false if the first line \
+                contains data
+                """)
 
         let rowLimit = footerRows == 0 ? .max : try Self.recordCount(reader, flag) - footerRows
         var (tallies, rowCount, totalRows) = try Self.scan(reader, names, format, typing, wanted, rowLimit, flag)
         let nameless = tallies.indices.filter { tallies[$0].name.isEmpty && !tallies[$0].isEmpty }
         if nameless.count > 1, let odd = tallies[nameless[0]].first {
             throw HandlerError.invalidPayload(
-                "\(place) has \(nameless.count) columns without a name, and values in them, such as \(odd.shown): say "
-                    + "\"skip_lines\" if the header stands below a title, or name them with \"columns\"")
+                "\(place) has \(nameless.count) unnamed columns that contain values, such as \(odd.shown); "
+                    + "set \"skip_lines\" if a title precedes the header, or name the columns with \"columns\"")
         }
         for index in nameless { tallies[index].name = "column\(index + 1)" }
         fields = tallies.indices.filter { !tallies[$0].name.isEmpty }
@@ -120,10 +123,10 @@ struct CSVTable: RowSource {
     private static func check(_ reader: CSVReader, _ names: [String], _ format: Format) throws(HandlerError) {
         let isShort = reader.fieldCount < names.count
         guard isShort ? !format.fills : !reader.isBlank(from: names.count) else { return }
-        let cure = isShort ? ", or \"fill\": true if the rest of such lines is empty" : ""
+        let cure = isShort ? ", \"fill\": true to allow short rows" : ""
         throw reader.failure(
-            "has \(reader.fieldCount) fields, expected \(names.count): say \"skip_lines\" if the header stands below a title\(cure)"
-                + ", or \"skip_footer\" if notes follow the table"
+            "has \(reader.fieldCount) fields, expected \(names.count); set \"skip_lines\" if a title "
+                + "precedes the header\(cure), or \"skip_footer\" if notes follow the table"
         )
     }
 
@@ -145,7 +148,7 @@ struct CSVTable: RowSource {
     }
 
     private var changed: HandlerError {
-        HandlerError(type: "file_error", message: "\(place) has changed while it was read", isRetryable: true)
+        HandlerError(type: "file_error", message: "\(place) changed while it was being read", isRetryable: true)
     }
 
     private func cell(_ reader: CSVReader, _ index: Int, row: Int) throws(HandlerError) -> Cell {

@@ -36,19 +36,19 @@ struct Column: Sendable {
         let names = columns.map(\.name)
         let hint =
             nearestName(to: name, among: names).map { "did you mean \"\($0)\"?" }
-            ?? "there are \(names.prefix(20).joined(separator: ", "))\(names.count > 20 ? " ..." : "")"
-        throw .invalidPayload("\(place) names the column \"\(name)\", which does not exist: \(hint)")
+            ?? "available columns: \(names.prefix(20).joined(separator: ", "))\(names.count > 20 ? " ..." : "")"
+        throw .invalidPayload("\(place) refers to unknown column \"\(name)\"; \(hint)")
     }
 
     /// - Parameter cure: what to do about a name that is there twice.
     static func checkNames(_ names: [String], _ place: String, cure: String = "") throws(HandlerError) {
         guard names.count <= HandlerLimits.dataColumns else {
             throw .invalidPayload(
-                "\(place) has \(names.count) columns, at most \(HandlerLimits.dataColumns) are allowed")
+                "\(place) has \(names.count) columns, but the limit is \(HandlerLimits.dataColumns)")
         }
         var seen: Set<String> = []
         for name in names where !seen.insert(name).inserted {
-            throw .invalidPayload("\(place) names the column \"\(name)\" twice\(cure)")
+            throw .invalidPayload("\(place) has a duplicate column \"\(name)\"\(cure)")
         }
     }
 }

@@ -52,8 +52,9 @@ struct ColumnTyping: Sendable {
             }
         }
         throw .invalidPayload(
-            "\(place): the column \"\(column.name)\" is to hold \(reading.family), and has \(Cell.text(text).shown) in row "
-                + "\(row): say \"missing\": [\(Cell.text(text).shown)] if that stands for no value")
+            "\(place): column \"\(column.name)\" must contain \(reading.family), but row \(row) has "
+                + "\(Cell.text(text).shown); if that marks a missing value, set \"missing\": "
+                + "[\(Cell.text(text).shown)]")
     }
 
     /// Not line ends, which a quoted text may begin or end with.

@@ -120,7 +120,7 @@ struct DataPipeline {
         let terms = source.totalRows.endsWithoutLabel ? 2 : 3
         if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(ofAtLeast: terms) {
             warnings.noteTotal(
-                row: lastRow, of: lastRow, because: "its \"\(column.name)\" is the sum of the rows above")
+                row: lastRow, of: lastRow, because: "its \"\(column.name)\" value is the sum of the rows above")
         }
         return try groups.table()
     }
@@ -151,8 +151,9 @@ struct DataPipeline {
                 throw HandlerError(
                     type: "too_large",
                     message:
-                        "more than \(HandlerLimits.dataRows) rows or \(HandlerLimits.dataCells) cells are left: use "
-                        + "filter, limit, select or aggregate", isRetryable: false)
+                        "the output has more than \(HandlerLimits.dataRows) rows or "
+                        + "\(HandlerLimits.dataCells) cells; reduce it with filter, limit, select or aggregate",
+                    isRetryable: false)
             }
             return true
         }
@@ -208,8 +209,8 @@ struct DataPipeline {
         guard least <= Limits.resultBytes, bytes.count <= Limits.resultBytes else {
             throw HandlerError(
                 type: "too_large",
-                message: "\(rows.count) rows of \(columns.count) columns make more than \(Limits.resultBytes) bytes of "
-                    + "result: use filter, limit, select or aggregate",
+                message: "the output (\(rows.count) rows, \(columns.count) columns) exceeds the result limit of "
+                    + "\(Limits.resultBytes) bytes; reduce it with filter, limit, select or aggregate",
                 isRetryable: false)
         }
         return bytes

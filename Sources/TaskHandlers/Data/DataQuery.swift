@@ -70,7 +70,8 @@ struct DataQuery: Sendable {
             aggregates.append(try Aggregate(value, at: "payload.aggregate[\(index)]"))
         }
         if !groupBy.isEmpty, aggregates.isEmpty {
-            throw fields.failure("aggregate", "is missing: group_by needs at least one, such as {\"op\": \"count\"}")
+            throw fields.failure(
+                "aggregate", "is required with group_by; add at least one, such as {\"op\": \"count\"}")
         }
         try Column.checkNames(groupBy + aggregates.map(\.name), "the result")
         sort = []
@@ -96,11 +97,11 @@ struct DataQuery: Sendable {
         let given = ["text", "file", "file_id", "rows"].filter { fields.value($0) != nil }
         guard given.count == 1 else {
             throw .invalidPayload(
-                "payload.input must have exactly one of text, file, file_id and rows; it has \(given.count)")
+                "payload.input must have exactly one of text, file, file_id and rows, got \(given.count)")
         }
         if let rows = fields.value("rows") {
             guard format != .csv, case .array(let elements) = rows else {
-                throw fields.failure("rows", "must be an array of objects, and format \"json\"")
+                throw fields.failure("rows", "must be an array of objects and requires format \"json\"")
             }
             try refuse(csvOptions, fields, onlyFor: "format \"csv\"")
             try refuse(["encoding"], fields, onlyFor: "files")
@@ -116,7 +117,7 @@ struct DataQuery: Sendable {
                 .file(try fields.required("file", try fields.string("file")))
             }
         let encoding = try fields.choice("encoding", TextInput.Encoding.self)
-        if case .text = content, encoding != nil { throw fields.failure("encoding", "is for files only") }
+        if case .text = content, encoding != nil { throw fields.failure("encoding", "applies only to files") }
         switch try fields.required("format", format) {
         case .csv:
             try refuse(["record_path"], fields, onlyFor: "format \"json\"")
@@ -134,7 +135,7 @@ struct DataQuery: Sendable {
     private static let csvOptions = ["delimiter", "header", "columns", "skip_lines", "fill"]
 
     private static func refuse(_ options: [String], _ fields: Fields, onlyFor use: String) throws(HandlerError) {
-        for name in options where fields.value(name) != nil { throw fields.failure(name, "is for \(use) only") }
+        for name in options where fields.value(name) != nil { throw fields.failure(name, "applies only to \(use)") }
     }
 
     private static func csvFormat(
@@ -144,7 +145,9 @@ struct DataQuery: Sendable {
         if let delimiter = try fields.string("delimiter") {
             guard delimiter.utf8.count == 1, let byte = delimiter.utf8.first, byte < 0x80,
                 !"\"\r\n\0".utf8.contains(byte)
-            else { throw fields.failure("delimiter", "must be one ASCII character, no quote and no line end") }
+            else {
+                throw fields.failure("delimiter", "must be a single ASCII character other than a quote or a line break")
+            }
             format.delimiter = byte
         }
         format.encoding = encoding

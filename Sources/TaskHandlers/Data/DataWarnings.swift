@@ -14,8 +14,9 @@ struct DataWarnings {
         guard first.json != second.json, declaredTypes[column.name] == nil, mergedColumns.insert(column.name).inserted
         else { return }
         messages.append(
-            "the column \"\(column.name)\" has \(first.shown) and \(second.shown), which count as the same number: set "
-                + "\"types\": {\"\(column.name)\": \"text\"} in payload.input to tell them apart, or \"number\" to confirm"
+            "column \"\(column.name)\" contains \(first.shown) and \(second.shown), which are treated as the "
+                + "same number; set \"types\": {\"\(column.name)\": \"text\"} in payload.input to keep them "
+                + "distinct, or use \"number\" to silence this warning"
         )
     }
 
@@ -26,8 +27,8 @@ struct DataWarnings {
         // A few rows of notes or averages may follow a total.
         let fix =
             rowCount - row < 3 && row > 1
-            ? "set \"skip_footer\": \(rowCount - row + 1) in payload.input to end the table before it"
-            : "add a filter to leave it out"
+            ? "set \"skip_footer\": \(rowCount - row + 1) in payload.input to exclude it"
+            : "add a filter to exclude it"
         messages.append("row \(row) looks like a total (\(evidence)), but was used as data: \(fix)")
     }
 }

@@ -34,7 +34,10 @@ enum Dialect {
         guard fitting.count > 1 else { return fitting.first ?? best.delimiter }
         let signs = fitting.map { "\"\(Character(Unicode.Scalar($0)))\"" }.joined(separator: " and ")
         throw .invalidPayload(
-            "\(place) can be divided at each \(signs): say in payload.input which one is the \"delimiter\"")
+            """
+            the delimiter of \(place) is ambiguous, because \(signs) are equally plausible; set "delimiter" in \
+            payload.input
+            """)
     }
 
     private struct Record {

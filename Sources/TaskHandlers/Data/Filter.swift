@@ -33,7 +33,7 @@ struct Filter: Sendable {
         column = try fields.required("column", try fields.string("column"))
         operation = try fields.required("op", try fields.choice("op", Operation.self))
         guard case .object(let members) = value, members.contains(where: { $0.name == "value" }) else {
-            throw fields.failure("value", "is missing")
+            throw fields.failure("value", "is required")
         }
         switch (operation, fields.value("value") ?? .null) {
         case (.isIn, .array(let elements)):
@@ -98,7 +98,7 @@ struct Filter: Sendable {
     private func mismatch(_ column: Column, _ kind: String) -> HandlerError {
         let shown = column.odd.map { ", such as \($0.shown)" } ?? ""
         return .invalidPayload(
-            "\(place).value is \(values[0].shown), but the column \"\(column.name)\" holds \(kind)\(shown)")
+            "\(place).value is \(values[0].shown), but column \"\(column.name)\" contains \(kind)\(shown)")
     }
 
     func isFulfilled(by cell: Cell) -> Bool {

@@ -45,7 +45,7 @@ struct Groups {
         var number = numbers[key] ?? firstKeys.count
         if number == firstKeys.count {
             guard number < HandlerLimits.dataGroups, figures.count < HandlerLimits.dataCells else {
-                throw Self.tooLarge("payload.group_by makes more than \(number) groups")
+                throw Self.tooLarge("payload.group_by produces more than \(number) groups")
             }
             begin()
         } else {
@@ -67,7 +67,8 @@ struct Groups {
             if case .median = query.aggregates[offset].operation {
                 kept += 1
                 guard kept <= HandlerLimits.dataCells else {
-                    throw Self.tooLarge("a median keeps all values, and there are more than \(HandlerLimits.dataCells)")
+                    throw Self.tooLarge(
+                        "median is limited to \(HandlerLimits.dataCells) values, because it keeps them all in memory")
                 }
             }
         }

@@ -13,7 +13,7 @@ enum JSONTable {
         guard let recordPath else {
             if documents.count == 1, case .array(let rows) = documents[0] { return rows }
             if let hint {
-                throw .invalidPayload("\(place) has a nested array of objects: \(hint) to use it as the rows")
+                throw .invalidPayload("\(place) has a nested array of objects; \(hint) to use it as the rows")
             }
             return documents
         }
@@ -22,8 +22,11 @@ enum JSONTable {
             let found = value(at: recordPath[...], in: document)
             guard case .array(let elements)? = found else {
                 throw .invalidPayload(
-                    "payload.input.record_path \"\(recordPath)\" leads to \(found?.kind ?? "nothing"), expected an array"
-                        + (hint.map { ": \($0)" } ?? ""))
+                    """
+                    payload.input.record_path "\(recordPath)" points to \(found?.kind ?? "nothing"), expected an \
+                    array
+                    """
+                        + (hint.map { "; \($0)" } ?? ""))
             }
             rows += elements
         }
@@ -160,7 +163,7 @@ enum JSONTable {
                     columns.append(Array(repeating: .null, count: number))
                 }
                 guard columns[index].count == number else {
-                    throw HandlerError.invalidPayload("row \(number + 1) has the column \"\(member.name)\" twice")
+                    throw HandlerError.invalidPayload("row \(number + 1) has a duplicate column \"\(member.name)\"")
                 }
                 columns[index].append(cell)
             }
@@ -169,8 +172,8 @@ enum JSONTable {
                 throw HandlerError(
                     type: "too_large",
                     message:
-                        "the input has more than \(HandlerLimits.dataRows) rows or \(HandlerLimits.dataCells) cells: "
-                        + "split it, or use CSV, which is read as a stream",
+                        "the input has more than \(HandlerLimits.dataRows) rows or "
+                        + "\(HandlerLimits.dataCells) cells; split it, or use CSV, which is streamed",
                     isRetryable: false)
             }
             if number % 1024 == 0 { try flag.check() }

@@ -62,29 +62,31 @@ extension Column {
     /// That it is known what its values are.
     func checkOrder(_ place: String) throws(HandlerError) {
         guard let doubt else { return }
-        throw .invalidPayload("\(place): the column \"\(name)\" \(text(of: doubt))")
+        throw .invalidPayload("\(place): column \"\(name)\" \(text(of: doubt))")
     }
 
     private func text(of doubt: Doubt) -> String {
         switch doubt {
         case .mixed(let family, let odd):
             let what =
-                family == .numbers ? "no number like the others, or too large" : "not written like the other \(family)"
-            let times = family == .times ? "\"types\": {\"\(name)\": \"time\"} if 1:30 are hours and minutes, " : ""
+                family == .numbers
+                ? "too large or not formatted like the other numbers" : "not formatted like the other \(family)"
+            let times = family == .times ? "\"types\": {\"\(name)\": \"time\"} if 1:30 means hours and minutes, " : ""
             // What is too long to be shown as a whole has to be copied.
             let short = odd.map(\.cell.shown).filter { $0.hasSuffix("\"") }
-            let cells = short.isEmpty ? "that text" : short.joined(separator: ", ")
+            let cells = short.isEmpty ? "the full cell text" : short.joined(separator: ", ")
             return
-                "would be ordered as text, since \(odd.first?.shown ?? "one") is \(what): say in payload.input \(times)"
-                + "\"missing\": [\(cells)] to take that for no value, or \"types\": {\"\(name)\": \"text\"}"
+                "would be sorted as text, because \(odd.first?.shown ?? "one value") is \(what); in "
+                + "payload.input, set \(times)\"missing\": [\(cells)] to treat it as a missing value, or "
+                + "\"types\": {\"\(name)\": \"text\"} to sort as text"
         case .ambiguous(let readings, let cell):
             let option = readings[0].family == .numbers ? "decimal" : "dates"
             let choices = readings.map { "\"\(option)\": \"\($0.rawValue)\"" }.joined(separator: " or ")
-            return "has \(cell.shown), which can be read in two ways: say in payload.input \(choices)"
+            return "contains the ambiguous value \(cell.shown); set \(choices) in payload.input"
         case .century(let cell):
             return
-                "has \(cell.shown), whose century is not written: say in payload.input \"first_year\": 1930, say, if two digits "
-                + "mean 1930 to 2029"
+                "contains \(cell.shown), which has a two-digit year; set \"first_year\" in payload.input "
+                + "(for example, 1930 for the years 1930 to 2029)"
         }
     }
 }

@@ -79,7 +79,7 @@ struct TextInput: Sendable {
                 offset -= 2
             }
             guard chunk.count.isMultiple(of: 2), let text = String(validating: units, as: UTF16.self) else {
-                throw .invalidPayload("\(place) looks like UTF-16, and is none: save it as UTF-8")
+                throw .invalidPayload("\(place) looks like UTF-16 but is not valid UTF-16; save it as UTF-8")
             }
             chunk = Array(text.utf8)
             return chunk
@@ -93,7 +93,7 @@ struct TextInput: Sendable {
             bytes += chunk
             guard bytes.count <= limit else {
                 throw HandlerError(
-                    type: "too_large", message: "\(place) has more than the \(limit) bytes that are read",
+                    type: "too_large", message: "\(place) exceeds the input limit of \(limit) bytes",
                     isRetryable: false)
             }
         }

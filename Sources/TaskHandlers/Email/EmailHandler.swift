@@ -58,7 +58,7 @@ struct EmailHandler: TaskHandler {
             guard bytes <= HandlerLimits.messageBytes else {
                 throw HandlerError(
                     type: "too_large",
-                    message: "the attached files have more than the \(HandlerLimits.messageBytes) bytes of a message",
+                    message: "the attachments exceed the message size limit of \(HandlerLimits.messageBytes) bytes",
                     isRetryable: false)
             }
         }
@@ -69,7 +69,8 @@ struct EmailHandler: TaskHandler {
         guard message.count <= HandlerLimits.messageBytes else {
             throw HandlerError(
                 type: "too_large",
-                message: "the message has \(message.count) bytes, at most \(HandlerLimits.messageBytes) are allowed",
+                message:
+                    "the message is \(message.count) bytes, which exceeds the limit of \(HandlerLimits.messageBytes)",
                 isRetryable: false)
         }
         return message
@@ -82,7 +83,10 @@ struct EmailHandler: TaskHandler {
                 throw HandlerError(
                     type: "no_mail_server",
                     message:
-                        "\(place): \(attempt.node) has no --smtp, and writes no secret into the outbox, which is not encrypted",
+                        """
+                        \(place): secrets cannot be used in email on \(attempt.node), because without --smtp it \
+                        writes messages to an unencrypted outbox directory
+                        """,
                     isRetryable: true)
             }
             let writer = MessageWriter(payload: payload, task: attempt.id)

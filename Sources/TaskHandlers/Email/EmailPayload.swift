@@ -41,16 +41,16 @@ struct EmailPayload: Sendable {
         cc = try Self.mailboxes("cc", fields)
         bcc = try Self.mailboxes("bcc", fields)
         let count = to.count + cc.count + bcc.count
-        guard count > 0 else { throw fields.failure("to", "is missing, and so are cc and bcc: nobody would get it") }
+        guard count > 0 else { throw fields.failure("to", "is required unless cc or bcc is set") }
         guard count <= HandlerLimits.recipients else {
-            throw .invalidPayload("payload has \(count) recipients, at most \(HandlerLimits.recipients) are allowed")
+            throw .invalidPayload("payload has \(count) recipients, but the limit is \(HandlerLimits.recipients)")
         }
         from = try Mailbox(try fields.string("from") ?? "apus@localhost", at: "payload.from")
         replyTo = try Self.mailboxes("reply_to", fields)
         subject = try fields.string("subject") ?? ""
         try Self.check(subject, "payload.subject")
         guard fields.value("text") == nil || fields.value("body") == nil else {
-            throw fields.failure("body", "is another name for text: give one of them")
+            throw fields.failure("body", "is an alias for text; specify only one of them")
         }
         text = try fields.string(fields.value("body") == nil ? "text" : "body")
         html = try fields.string("html")
@@ -76,7 +76,7 @@ struct EmailPayload: Sendable {
             throw .invalidPayload("\(place) is longer than \(HandlerLimits.headerBytes) bytes")
         }
         guard !value.unicodeScalars.contains(where: { $0.properties.generalCategory == .control }) else {
-            throw .invalidPayload("\(place) holds a control character, such as a line end")
+            throw .invalidPayload("\(place) contains a control character, such as a line break")
         }
     }
 
@@ -104,7 +104,7 @@ struct EmailPayload: Sendable {
             !filename.contains("/"), !filename.contains("\\")
         else {
             throw fields.failure(
-                "filename", "must have 1 to \(HandlerLimits.displayNameBytes) bytes, and neither / nor \\")
+                "filename", "must be 1 to \(HandlerLimits.displayNameBytes) bytes long and must not contain / or \\")
         }
         // The type of a file may have parameters, or be one that no single part can have.
         let own = file.map { $0.contentType.prefix { $0 != ";" && $0 != " " }.lowercased() }
@@ -113,17 +113,18 @@ struct EmailPayload: Sendable {
         guard isOfOnePart(contentType) else {
             throw fields.failure(
                 "content_type",
-                "is \"\(contentType.prefix(100))\", expected type/subtype of a single part, such as image/png")
+                "is \"\(contentType.prefix(100))\", expected a non-multipart media type such as image/png")
         }
         if let file {
             guard fields.value("content_base64") == nil else {
-                throw fields.failure("file_id", "cannot be given together with \"content_base64\"")
+                throw fields.failure("file_id", "cannot be combined with \"content_base64\"")
             }
             return Attachment(filename: filename, contentType: contentType, content: file.bytes)
         }
         let base64 = try fields.required("content_base64", try fields.string("content_base64"))
         guard let content = Data(base64Encoded: base64) else {
-            throw fields.failure("content_base64", "is not base64 (RFC 4648, padded, without line ends)")
+            throw fields.failure(
+                "content_base64", "is not valid base64 (RFC 4648, with padding and without line breaks)")
         }
         return Attachment(filename: filename, contentType: contentType, content: Array(content))
     }
@@ -143,18 +144,19 @@ struct EmailPayload: Sendable {
             throw fields.failure("headers", "is \(value.kind), expected an object of strings")
         }
         guard members.count <= HandlerLimits.customHeaders else {
-            throw fields.failure("headers", "has more than \(HandlerLimits.customHeaders) members")
+            throw fields.failure("headers", "has more than \(HandlerLimits.customHeaders) fields")
         }
         var headers: [Header] = []
         for member in members {
             let place = "payload.headers.\(member.name.prefix(100))"
             let letters = member.name.utf8.allSatisfy { (0x21...0x7E).contains($0) && $0 != UInt8(ascii: ":") }
             guard letters, (1...60).contains(member.name.utf8.count) else {
-                throw .invalidPayload("\(place): a header's name has 1 to 60 visible ASCII characters and no colon")
+                throw .invalidPayload(
+                    "\(place): a header name must be 1 to 60 printable ASCII characters without spaces or colons")
             }
             let name = member.name.lowercased()
             guard !reserved.contains(name), !name.hasPrefix("content-"), !name.hasPrefix("resent-") else {
-                throw .invalidPayload("\(place) is written by the handler itself, or has no place here")
+                throw .invalidPayload("\(place) is a reserved header and cannot be set")
             }
             let text: String
             switch member.value {

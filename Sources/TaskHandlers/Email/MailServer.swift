@@ -70,9 +70,9 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(sent: false):
-                throw failure("no answer within \(HandlerLimits.mailAnswer.milliseconds / 1000) s")
-            case .timedOut(sent: true): throw failure("it has the mail, and does not say whether it takes it")
-            case .unknownHost: throw failure("the host is not known")
+                throw failure("no response within \(HandlerLimits.mailAnswer.milliseconds / 1000)s")
+            case .timedOut(sent: true): throw failure("the message was sent, but the server did not confirm it in time")
+            case .unknownHost: throw failure("cannot resolve the host name")
             case .refused(_, let reason), .unreachable(let reason), .insecure(let reason), .broken(let reason):
                 throw failure(reason)
             }
@@ -82,12 +82,12 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         // 4xx: not now; 5xx: never (RFC 5321, section 4.2.1).
         case .refused(let code, let text): throw failure(text, isRetryable: code < 500)
         // The mail can still be sent once the operator has corrected the settings.
-        case .sessionRefused(let text): throw failure("\(text); check the login and the EHLO name in --smtp")
+        case .sessionRefused(let text): throw failure("\(text); check the credentials and the EHLO name in --smtp")
         case .distrusted(let reason):
             throw failure(
                 "\(reason); "
-                    + (certificates.map { "only the certificates in \($0) are believed" }
-                        ?? "if it is the right server, say --smtp \(url)?ca=FILE with a file of its certificate"))
+                    + (certificates.map { "only the certificates in \($0) are trusted" }
+                        ?? "to trust this server, save its certificate to a file and set --smtp \(url)?ca=FILE"))
         }
     }
 }

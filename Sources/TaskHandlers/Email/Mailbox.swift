@@ -17,7 +17,7 @@ struct Mailbox: Hashable, Sendable {
             .invalidPayload("\(place) is \"\(text.prefix(100))\": \(why)")
         }
         if text.unicodeScalars.contains(where: { $0.properties.generalCategory == .control }) {
-            throw refusal("it holds a control character")
+            throw refusal("it contains a control character")
         }
         var trimmed = text[...]
         while trimmed.first == " " { trimmed.removeFirst() }
@@ -87,18 +87,18 @@ struct Mailbox: Hashable, Sendable {
     /// What is wrong with an address; nil for a good one.
     private static func fault(of address: String) -> String? {
         guard address.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
-            return "the address may only have visible ASCII characters"
+            return "the address must contain only printable ASCII characters and no spaces"
         }
         let parts = address.split(separator: "@", omittingEmptySubsequences: false)
-        if address.contains(",") || address.contains(";") { return "one address is expected here" }
-        guard parts.count == 2 else { return "an address has one @" }
+        if address.contains(",") || address.contains(";") { return "expected a single address" }
+        guard parts.count == 2 else { return "the address must contain exactly one @" }
         let local = parts[0].utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
         guard parts[0].utf8.count <= 64, local.allSatisfy({ !$0.isEmpty && $0.allSatisfy(isAtomCharacter) }) else {
-            return "the part before the @ is not a dotted atom of at most 64 characters"
+            return "the part before the @ is invalid or longer than 64 characters"
         }
         let labels = parts[1].utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
         guard parts[1].utf8.count <= 253, labels.allSatisfy(isLabel) else {
-            return "the part after the @ is not a domain"
+            return "the part after the @ is not a valid domain"
         }
         return nil
     }

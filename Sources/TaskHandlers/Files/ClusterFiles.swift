@@ -6,7 +6,7 @@ extension Fields {
     func fileID() throws(HandlerError) -> TaskID? {
         guard let text = try string("file_id") else { return nil }
         guard let id = TaskID(text) else {
-            throw failure("file_id", "is \"\(text.prefix(60))\", expected the id that POST /api/files has answered")
+            throw failure("file_id", "is \"\(text.prefix(60))\", expected a file ID returned by POST /api/files")
         }
         return id
     }
@@ -16,7 +16,7 @@ extension TaskAttempt {
     func reachedCluster() throws(HandlerError) -> any ClusterAccess {
         guard let cluster else {
             throw HandlerError(
-                type: "cluster_unavailable", message: "this attempt runs where the cluster cannot be asked",
+                type: "cluster_unavailable", message: "the cluster is not accessible from this attempt",
                 isRetryable: true)
         }
         return cluster

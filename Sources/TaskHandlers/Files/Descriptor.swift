@@ -39,7 +39,7 @@ final class Descriptor: Sendable {
 
     func regularFileSize(_ place: String) throws(HandlerError) -> Int {
         var status = stat()
-        guard fstat(number, &status) == 0 else { throw Self.failure("examine", place) }
+        guard fstat(number, &status) == 0 else { throw Self.failure("stat", place) }
         guard status.st_mode & S_IFMT == S_IFREG else {
             throw HandlerError(type: "file_error", message: "\(place) is not a regular file", isRetryable: false)
         }

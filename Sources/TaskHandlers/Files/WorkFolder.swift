@@ -15,20 +15,20 @@ struct WorkFolder: Sendable {
     /// The components of `name`, if it is one that may be used.
     static func components(of name: String, _ place: String) throws(HandlerError) -> [String] {
         func refusal(_ why: String) -> HandlerError {
-            .invalidPayload("\(place) is \"\(name)\": \(why); expected a relative path under the work folder")
+            .invalidPayload("\(place) is \"\(name)\": \(why); expected a relative path inside the work directory")
         }
-        if name.isEmpty { throw refusal("it is empty") }
-        if name.utf8.first == UInt8(ascii: "/") { throw refusal("it is absolute") }
+        if name.isEmpty { throw refusal("the path is empty") }
+        if name.utf8.first == UInt8(ascii: "/") { throw refusal("the path is absolute") }
         let components = name.split(separator: "/", omittingEmptySubsequences: false).map(String.init)
         if components.count > HandlerLimits.pathComponents {
-            throw refusal("it has more than \(HandlerLimits.pathComponents) components")
+            throw refusal("the path has more than \(HandlerLimits.pathComponents) components")
         }
         for component in components {
             if component.isEmpty || component == "." || component == ".." {
                 throw refusal("the component \"\(component)\" is not allowed")
             }
             if component.utf8.count > 255 || component.utf8.contains(0) {
-                throw refusal("a component is longer than 255 bytes or holds a NUL")
+                throw refusal("a component is longer than 255 bytes or contains a NUL character")
             }
         }
         return components
@@ -39,7 +39,8 @@ struct WorkFolder: Sendable {
         let components = try Self.components(of: name, place)
         // It holds the mails of all queues, which a token with patterns must not reach.
         guard components.count == 1 || components[0] != "outbox" else {
-            throw HandlerError.invalidPayload("\(place) is \"\(name)\": tasks may not read the outbox")
+            throw HandlerError.invalidPayload(
+                "\(place) is \"\(name)\": tasks are not allowed to read the email outbox directory")
         }
         let parent = try openParent(components, at: place, creating: false)
         // Without O_NONBLOCK, opening a named pipe would wait for its writer.
@@ -55,7 +56,8 @@ struct WorkFolder: Sendable {
         let size = try file.regularFileSize(place)
         guard size <= limit else {
             throw HandlerError(
-                type: "too_large", message: "\(place) has \(size) bytes, at most \(limit) are read", isRetryable: false)
+                type: "too_large", message: "\(place) is \(size) bytes, which exceeds the limit of \(limit)",
+                isRetryable: false)
         }
         return try file.read(upTo: limit, place)
     }
@@ -64,7 +66,7 @@ struct WorkFolder: Sendable {
     /// file next to it is renamed. Folders on the way are made. Attempts do not touch each other's temporary file; one
     /// that is killed in the middle leaves its own behind, with a name that begins with a dot.
     func write(_ bytes: [UInt8], to name: String, for attempt: TaskAttempt) throws {
-        let components = try Self.components(of: name, "the output's name")
+        let components = try Self.components(of: name, "the output file name")
         let parent = try openParent(components, at: name, creating: true)
         let final = components[components.count - 1]
         let temporary = ".\(attempt.id).\(attempt.token).\(attempt.node).tmp"
@@ -83,7 +85,7 @@ struct WorkFolder: Sendable {
         }
         // Else a power cut could undo the rename after the task was reported as done.
         guard DurableFile.sync(openDirectory: parent.number) == 0 else {
-            throw Descriptor.failure("sync the folder of", name)
+            throw Descriptor.failure("sync the directory of", name)
         }
     }
 
@@ -95,7 +97,8 @@ struct WorkFolder: Sendable {
         let file = try parent.open(components[components.count - 1], flags, mode: 0o644, place)
         guard try file.regularFileSize(place) + line.count <= limit else {
             throw HandlerError(
-                type: "too_large", message: "\(place): the file has reached \(limit) bytes; remove it or name another",
+                type: "too_large",
+                message: "\(place): the file has reached the limit of \(limit) bytes; delete it or use another file",
                 isRetryable: false)
         }
         let written = line.withUnsafeBytes { Foundation.write(file.number, $0.baseAddress, $0.count) }
@@ -106,12 +109,12 @@ struct WorkFolder: Sendable {
     private func openParent(_ components: [String], at place: String, creating: Bool) throws -> Descriptor {
         let flags = O_RDONLY | O_DIRECTORY | O_CLOEXEC
         if creating, mkdir(path, 0o755) != 0, errno != EEXIST {
-            throw Descriptor.failure("make the work folder for", place)
+            throw Descriptor.failure("create the work directory for", place)
         }
-        var folder = try Descriptor(Foundation.open(path, flags), "open the work folder for", place)
+        var folder = try Descriptor(Foundation.open(path, flags), "open the work directory for", place)
         for component in components.dropLast() {
             if creating, mkdirat(folder.number, component, 0o755) != 0, errno != EEXIST {
-                throw Descriptor.failure("make the folder \(component) for", place)
+                throw Descriptor.failure("create the directory \(component) for", place)
             }
             folder = try folder.open(component, flags | O_NOFOLLOW, mode: 0, place)
         }

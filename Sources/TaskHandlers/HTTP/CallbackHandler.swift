@@ -23,14 +23,14 @@ struct CallbackHandler: TaskHandler {
             throw HandlerError(
                 type: "no_callback_secret",
                 message:
-                    "\(attempt.node) has no secret to sign callbacks with: start it with the --callback-secrets of the "
-                    + "other nodes", isRetryable: true)
+                    "\(attempt.node) has no secret for signing webhooks; start it with the same "
+                    + "--webhook-secrets as the other nodes", isRetryable: true)
         }
         let members = try JSONParser.members(of: attempt.payload)
         guard let message = members["message"], let url = members["url"],
             // Dropped: the attempt fails with that.
             case .string(let text) = try JSONParser.parse(Array(url)), let address = try? WebAddress(text)
-        else { throw HandlerError.invalidPayload("the payload is no message with a URL") }
+        else { throw HandlerError.invalidPayload("the payload is not a webhook message with a URL") }
         let body = Array(message)
         let id = "\(attempt.id)"
         let seconds = RetryAfter.now.milliseconds / 1000
@@ -44,7 +44,8 @@ struct CallbackHandler: TaskHandler {
             let text = String(decoding: answer.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
             throw HandlerError(
                 type: "http_status",
-                message: "POST \(address.withoutQuery) answered \(answer.status)" + (text.isEmpty ? "" : ": \(text)"),
+                message: "POST \(address.withoutQuery) returned HTTP \(answer.status)"
+                    + (text.isEmpty ? "" : ": \(text)"),
                 isRetryable: answer.status != 410,
                 retryAfter: [429, 502, 503, 504].contains(answer.status)
                     ? RetryAfter.parse(answer.headers, now: RetryAfter.now) : nil)
@@ -66,7 +67,7 @@ extension HTTPField.Name {
 
     /// A name that is a token, so that there always is one.
     private static func constant(_ name: String) -> HTTPField.Name {
-        guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not the name of a header field") }
+        guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not a valid header name") }
         return field
     }
 }

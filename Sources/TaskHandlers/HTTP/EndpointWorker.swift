@@ -56,7 +56,13 @@ public actor EndpointWorker {
         while !Task.isCancelled {
             let types = (service.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
             guard let secrets, !types.isEmpty || !held.isEmpty else {
-                note(types.isEmpty ? nil : "this node has no --callback-secrets to sign posts with: others post them")
+                note(
+                    types.isEmpty
+                        ? nil
+                        : """
+                        this node has no --webhook-secrets to sign requests with, so only nodes that have them call \
+                        the endpoints
+                        """)
                 await Task.pause(for: HandlerLimits.endpointInterval)
                 continue
             }
@@ -86,7 +92,7 @@ public actor EndpointWorker {
             for task in tasks { held[task.lease] = .some(Task { await post(task, secrets) }) }
             return true
         case .tooManyTypes:
-            note("workers have served as many types as may be: forget some by DELETE /api/task-types/TYPE")
+            note("the limit on task types has been reached; delete unused ones with DELETE /api/task-types/TYPE")
         case .unavailable(let reason): note(reason)
         }
         return false
@@ -96,7 +102,7 @@ public actor EndpointWorker {
     private func note(_ obstacle: String?) {
         defer { self.obstacle = obstacle }
         guard let obstacle, obstacle != self.obstacle else { return }
-        logger.warning("this node posts nothing to the endpoints of task types", metadata: ["reason": "\(obstacle)"])
+        logger.warning("this node cannot deliver tasks to HTTP endpoints", metadata: ["reason": "\(obstacle)"])
     }
 
     private func finish() async {
@@ -158,7 +164,10 @@ public actor EndpointWorker {
             guard !answer.isCut else {
                 throw HandlerError(
                     type: "result_too_large",
-                    message: "\(address.withoutQuery) answered more than \(HandlerLimits.responseBytes) bytes",
+                    message: """
+                        the response from \(address.withoutQuery) is larger than \(HandlerLimits.responseBytes) \
+                        bytes
+                        """,
                     isRetryable: false)
             }
             if answer.body.isEmpty { return Array("null".utf8) }
@@ -167,7 +176,8 @@ public actor EndpointWorker {
             let text = String(decoding: answer.body.prefix(HandlerLimits.quotedResponseBytes), as: UTF8.self)
             throw HandlerError(
                 type: "http_status",
-                message: "POST \(address.withoutQuery) answered \(answer.status)" + (text.isEmpty ? "" : ": \(text)"),
+                message: "POST \(address.withoutQuery) returned HTTP \(answer.status)"
+                    + (text.isEmpty ? "" : ": \(text)"),
                 isRetryable: [408, 425, 429].contains(answer.status) || answer.status >= 500,
                 retryAfter: RetryAfter.parse(answer.headers, now: RetryAfter.now))
         }

@@ -60,7 +60,7 @@ struct HTTPHandler: TaskHandler {
             guard redirects <= HandlerLimits.redirects else {
                 throw HandlerError(
                     type: "too_many_redirects",
-                    message: "\(request.address.withoutQuery) redirects, after \(HandlerLimits.redirects) redirects",
+                    message: "stopped at \(request.address.withoutQuery) after \(HandlerLimits.redirects) redirects",
                     isRetryable: false)
             }
             request.follow(answer.status, to: try Self.next(location, of: request))
@@ -71,7 +71,7 @@ struct HTTPHandler: TaskHandler {
         func refused(_ what: String) -> HandlerError {
             HandlerError(
                 type: "redirect_refused",
-                message: "\(request.address.withoutQuery) redirects to an address that \(what)",
+                message: "cannot follow the redirect from \(request.address.withoutQuery): the target URL \(what)",
                 isRetryable: false)
         }
         let next: WebAddress
@@ -80,7 +80,9 @@ struct HTTPHandler: TaskHandler {
         } catch {
             throw refused(error.description)
         }
-        guard next.isSecure || !request.address.isSecure else { throw refused("is not encrypted, as this one was") }
+        guard next.isSecure || !request.address.isSecure else {
+            throw refused("would downgrade the connection from HTTPS to HTTP")
+        }
         return next
     }
 
@@ -89,7 +91,7 @@ struct HTTPHandler: TaskHandler {
         let isRetryable = [408, 409, 425, 429].contains(answer.status) || answer.status >= 500
         return HandlerError(
             type: "http_status",
-            message: "\(request.method.rawValue) \(request.address.withoutQuery) answered \(answer.status)"
+            message: "\(request.method.rawValue) \(request.address.withoutQuery) returned HTTP \(answer.status)"
                 + (text.isEmpty ? "" : ": \(text)"), isRetryable: isRetryable,
             retryAfter: [429, 503].contains(answer.status)
                 ? RetryAfter.parse(answer.headers, now: RetryAfter.now) : nil)

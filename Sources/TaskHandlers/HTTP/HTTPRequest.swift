@@ -38,7 +38,7 @@ struct HTTPRequest {
         }
         let json = try JSONParser.members(of: payload)["json"]
         switch (try fields.string("body"), fields.value("json")) {
-        case (.some, .some): throw fields.failure("json", "\"body\" is given too: give one of them")
+        case (.some, .some): throw fields.failure("json", "cannot be combined with \"body\"")
         case (let text?, nil): body = Array(text.utf8)
         // As it was sent: numbers too large for any of our types stay as they are.
         case (nil, .some): body = json.map { Array($0) }
@@ -51,7 +51,7 @@ struct HTTPRequest {
         }
         self.method = method
         if body != nil, method == .get || method == .head {
-            throw fields.failure("method", "is \(name), which has no body")
+            throw fields.failure("method", "is \(name), which does not allow a request body")
         }
         timeout = .milliseconds(
             Int64((try fields.number("timeout", in: 0.1...Double(Limits.timeoutSeconds)) ?? 30) * 1000))
@@ -59,7 +59,8 @@ struct HTTPRequest {
             expected = []
             for element in try fields.array("expect", upTo: HandlerLimits.expectedStatuses) {
                 guard case .integer(let status) = element, (200...599).contains(status) else {
-                    throw fields.failure("expect", "has \(element.kind) that is no status of 200...599")
+                    throw fields.failure(
+                        "expect", "contains \(element.kind) that is not an HTTP status from 200 to 599")
                 }
                 expected?.append(Int(status))
             }
@@ -74,15 +75,16 @@ struct HTTPRequest {
             throw fields.failure("headers", "is \(value.kind), expected an object of strings")
         }
         guard members.count <= HandlerLimits.requestHeaders else {
-            throw fields.failure("headers", "has \(members.count) members, at most \(HandlerLimits.requestHeaders)")
+            throw fields.failure(
+                "headers", "has \(members.count) fields, but the limit is \(HandlerLimits.requestHeaders)")
         }
         for member in members {
             let place = "headers.\(member.name)"
             guard let name = HTTPField.Name(member.name) else {
-                throw fields.failure(place, "is no name of a header")
+                throw fields.failure(place, "is not a valid header name")
             }
             guard !Self.refusedHeaders.contains(member.name.lowercased()) else {
-                throw fields.failure(place, "is set by the client itself")
+                throw fields.failure(place, "is set automatically and cannot be overridden")
             }
             let text: String
             var limit = HandlerLimits.headerBytes
@@ -95,13 +97,17 @@ struct HTTPRequest {
             default: throw fields.failure(place, "is \(member.value.kind), expected a string")
             }
             guard text.utf8.count <= limit, text.utf8.allSatisfy({ $0 == 0x09 || $0 >= 0x20 && $0 != 0x7F }) else {
-                throw fields.failure(place, "must be at most \(limit) bytes without control characters")
+                throw fields.failure(place, "must be at most \(limit) bytes and must not contain control characters")
             }
             headers.append(HTTPField(name: name, value: text))
         }
         guard secretHeaders.isEmpty || !headers.contains(.acceptEncoding) else {
             throw fields.failure(
-                "headers", "has Accept-Encoding beside a secret, which could not be masked in a compressed answer")
+                "headers",
+                """
+                cannot include Accept-Encoding when a secret is used, because secrets cannot be masked in a \
+                compressed response
+                """)
         }
     }
 

@@ -55,15 +55,15 @@ public final class OutboundHTTP: Sendable {
         case .refused(let address, let reason):
             return HandlerError(
                 type: "address_refused",
-                message: "\(what): \(address) \(reason), and this node's --outbound does not allow that",
+                message: "\(what): \(address) \(reason), which this node's --outbound setting does not allow",
                 isRetryable: false)
         case .timedOut:
             return HandlerError(
                 type: "http_timeout",
-                message: "\(what): no answer within \(Double(limit.milliseconds) / 1000) s", isRetryable: true)
-        case .unknownHost: return unreachable("the host is not known")
+                message: "\(what): no response within \(Double(limit.milliseconds) / 1000)s", isRetryable: true)
+        case .unknownHost: return unreachable("cannot resolve the host name")
         case .unreachable(let reason), .insecure(let reason), .broken(let reason): return unreachable(reason)
-        case .cancelled: return unreachable("the node ends")
+        case .cancelled: return unreachable("the node is shutting down")
         }
     }
 }

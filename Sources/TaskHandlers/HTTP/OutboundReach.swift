@@ -28,14 +28,14 @@ public enum OutboundReach: String, Sendable, CaseIterable {
     func refusal(v4 bytes: [UInt8]) -> String? {
         if self == .any { return nil }
         switch (bytes[0], bytes[1], bytes[2], bytes[3]) {
-        case (169, 254, _, _): return "is link-local"
+        case (169, 254, _, _): return "is a link-local address"
         // The metadata of Alibaba Cloud and of Azure.
-        case (100, 100, 100, 200), (168, 63, 129, 16): return "tells machines of a cloud about themselves"
-        case (224...255, _, _, _): return "is multicast or reserved"
-        case (0, let b, let c, let d) where (b, c, d) != (0, 0, 0): return "is reserved"
-        case (0, _, _, _), (127, _, _, _): return self == .public ? "is this machine" : nil
+        case (100, 100, 100, 200), (168, 63, 129, 16): return "is a cloud metadata address"
+        case (224...255, _, _, _): return "is a multicast or reserved address"
+        case (0, let b, let c, let d) where (b, c, d) != (0, 0, 0): return "is a reserved address"
+        case (0, _, _, _), (127, _, _, _): return self == .public ? "is a loopback address" : nil
         case (10, _, _, _), (172, 16...31, _, _), (192, 168, _, _), (100, 64...127, _, _):
-            return self == .public ? "is private" : nil
+            return self == .public ? "is a private address" : nil
         default: return nil
         }
     }
@@ -45,14 +45,14 @@ public enum OutboundReach: String, Sendable, CaseIterable {
         if self == .any { return nil }
         if let inner = Self.v4(in: bytes) { return refusal(v4: inner) }
         switch (bytes[0], bytes[1]) {
-        case (0xFE, 0x80...0xBF): return "is link-local"
+        case (0xFE, 0x80...0xBF): return "is a link-local address"
         // The metadata of AWS.
         case (0xFD, 0x00) where bytes == [0xFD, 0x00, 0x0E, 0xC2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x02, 0x54]:
-            return "tells machines of a cloud about themselves"
-        case (0xFF, _): return "is multicast"
-        case (0xFC...0xFD, _), (0xFE, 0xC0...0xFF): return self == .public ? "is private" : nil
+            return "is a cloud metadata address"
+        case (0xFF, _): return "is a multicast address"
+        case (0xFC...0xFD, _), (0xFE, 0xC0...0xFF): return self == .public ? "is a private address" : nil
         case (0, 0) where bytes.dropLast().allSatisfy { $0 == 0 } && bytes[15] <= 1:
-            return self == .public ? "is this machine" : nil
+            return self == .public ? "is a loopback address" : nil
         default: return nil
         }
     }

@@ -17,8 +17,9 @@ enum ResultPlaces {
         for path in PayloadTemplate(attempt.payload).paths {
             guard let number = number(path, of: attempt.parents.count) else {
                 throw HandlerError.invalidPayload(
-                    "payload has {{\(path)}}, and the task has \(attempt.parents.count) tasks with results: expected "
-                        + "{{result...}} of one, or {{results.0...}}")
+                    "cannot resolve {{\(path)}} in the payload (dependencies with results: "
+                        + "\(attempt.parents.count)); use {{result...}} for a single dependency, or "
+                        + "{{results.N...}} to select one, counting from 0")
             }
             if results[number] == nil { results[number] = try await attempt.result(of: attempt.parents[number]) }
         }
@@ -31,13 +32,19 @@ enum ResultPlaces {
                 let steps = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
                 guard let number = number(path, of: attempt.parents.count), let result = results[number],
                     let value = JSONPullParser.value(at: steps, in: result)
-                else { throw .invalidPayload("payload has {{\(path)}}, which is not in the result") }
+                else {
+                    throw .invalidPayload(
+                        "the payload refers to {{\(path)}}, which does not exist in the dependency's result")
+                }
                 return name == "url" ? encoded(value) : value
             }
             guard let part else {
                 throw HandlerError(
                     type: "too_large",
-                    message: "with its results the payload has more than \(Limits.resultBytes) bytes",
+                    message: """
+                        the payload exceeds \(Limits.resultBytes) bytes after substituting the results of its \
+                        dependencies
+                        """,
                     isRetryable: false)
             }
             filled += part

@@ -28,7 +28,7 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
                 else {
                     // Not what it is instead: that may be a secret.
                     throw Invalid(
-                        description: "line \(index + 1): expected \(Self.prefix) and the base64 of 24 to 64 bytes")
+                        description: "line \(index + 1): expected \(Self.prefix) followed by 24 to 64 bytes in base64")
                 }
                 keys.append(Array(key))
             }
@@ -36,7 +36,7 @@ public struct WebhookSecrets: Sendable, Equatable, CustomStringConvertible, Cust
         guard (1...HandlerLimits.webhookSecrets).contains(keys.count) else {
             throw Invalid(
                 description: keys.isEmpty
-                    ? "there is no secret in it" : "at most \(HandlerLimits.webhookSecrets) secrets are allowed")
+                    ? "no secret found" : "at most \(HandlerLimits.webhookSecrets) secrets are allowed")
         }
         self.keys = keys
     }

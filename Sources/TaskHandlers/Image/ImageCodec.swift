@@ -53,7 +53,7 @@ enum ImageCodec {
         }
         let stored = ImageGeometry.Size(width: Int(header.width), height: Int(header.height))
         guard stored.pixels <= HandlerLimits.inputPixels else {
-            throw tooLarge("the image has \(stored.width)x\(stored.height)", HandlerLimits.inputPixels)
+            throw tooLarge("the image is \(stored.width)x\(stored.height)", HandlerLimits.inputPixels)
         }
         // Orientations from 5 on are those on their side.
         let isOnItsSide = header.orientation >= 5
@@ -61,13 +61,15 @@ enum ImageCodec {
             for: isOnItsSide ? ImageGeometry.Size(width: stored.height, height: stored.width) : stored)
         let size = plan.scaled
         guard size.pixels <= HandlerLimits.outputPixels || request.operation == .convert else {
-            throw tooLarge("the result would have \(size.width)x\(size.height)", HandlerLimits.outputPixels)
+            throw tooLarge("the output would be \(size.width)x\(size.height)", HandlerLimits.outputPixels)
         }
         return plan
     }
 
     private static func tooLarge(_ what: String, _ limit: Int) -> HandlerError {
-        HandlerError(type: "too_large", message: "\(what) pixels, at most \(limit) are allowed", isRetryable: false)
+        HandlerError(
+            type: "too_large", message: "\(what) pixels, which exceeds the limit of \(limit) pixels", isRetryable: false
+        )
     }
 
     private static func call(_ function: (UnsafeMutablePointer<CChar>) -> images_status) throws {

@@ -68,8 +68,8 @@ struct ImageHandler: TaskHandler {
                 throw HandlerError(
                     type: "too_large",
                     message:
-                        "the image has \(image.count) bytes, at most \(HandlerLimits.inlineImageBytes) go into "
-                        + "a result: use \"output\": \"file\" or \"file_id\"",
+                        "the output image is \(image.count) bytes, but an inline result is limited to "
+                        + "\(HandlerLimits.inlineImageBytes); use \"output\": \"file\" or \"file_id\"",
                     isRetryable: false)
             }
             return .init("base64", .string(Data(image).base64EncodedString()))

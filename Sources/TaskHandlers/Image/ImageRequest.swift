@@ -49,11 +49,11 @@ struct ImageRequest: Sendable {
         input = try Self.input(try fields.required("input", fields.value("input")))
         format = try fields.choice("format", Format.self) ?? .jpeg
         quality = try fields.integer("quality", in: 1...100) ?? 80
-        if fields.value("quality") != nil, format == .png { throw fields.failure("quality", "has no meaning for png") }
+        if fields.value("quality") != nil, format == .png { throw fields.failure("quality", "does not apply to PNG") }
         destination = try fields.choice("output", Destination.self) ?? .file
         storedFor = try fields.integer("file_ttl", in: 1...Limits.horizonSeconds) ?? 86_400
         if fields.value("file_ttl") != nil, destination != .stored {
-            throw fields.failure("file_ttl", "is for \"output\": \"file_id\" only")
+            throw fields.failure("file_ttl", "applies only to \"output\": \"file_id\"")
         }
 
         let width = try fields.integer("width", in: 1...HandlerLimits.outputSide)
@@ -63,14 +63,15 @@ struct ImageRequest: Sendable {
         case .convert:
             guard width == nil, height == nil, fit == nil else {
                 throw fields.failure(
-                    "operation", "\"convert\" keeps the size: use \"resize\" with width, height and fit")
+                    "operation",
+                    "is \"convert\", which does not change the size; use \"resize\" with width, height and fit")
             }
         case .thumbnail, .resize:
             guard width != nil || height != nil else {
-                throw fields.failure("width", "is missing, and so is height: at least one is needed")
+                throw fields.failure("width", "is required unless height is set")
             }
             guard fit ?? .contain == .contain || (width != nil && height != nil) else {
-                throw fields.failure("fit", "\"cover\" and \"fill\" need both width and height")
+                throw fields.failure("fit", "requires both width and height when it is \"cover\" or \"fill\"")
             }
         }
         geometry = ImageGeometry(
@@ -82,7 +83,8 @@ struct ImageRequest: Sendable {
         switch (try fields.string("base64"), try fields.string("file"), try fields.fileID()) {
         case (let text?, nil, nil):
             guard let data = Data(base64Encoded: text), !data.isEmpty else {
-                throw fields.failure("base64", "is not base64 (RFC 4648, padded, without line ends), or is empty")
+                throw fields.failure(
+                    "base64", "is empty or not valid base64 (RFC 4648, with padding and without line breaks)")
             }
             return .bytes(Array(data))
         case (nil, let name?, nil): return .file(name)

@@ -16,8 +16,8 @@ struct Fields {
         for member in members {
             guard known.contains(member.name) else {
                 let hint = nearestName(to: member.name, among: known).map { "did you mean \"\($0)\"?" }
-                let names = "known are \(known.joined(separator: ", "))"
-                throw .invalidPayload("\(place) has an unknown member \"\(member.name)\": \(hint ?? names)")
+                let names = "valid fields: \(known.joined(separator: ", "))"
+                throw .invalidPayload("\(place) has an unknown field \"\(member.name)\"; \(hint ?? names)")
             }
             if member.value != .null { table[member.name] = member.value }
         }
@@ -78,7 +78,7 @@ struct Fields {
         case nil: return []
         case .array(let elements):
             guard elements.count <= limit else {
-                throw failure(name, "has \(elements.count) elements, at most \(limit) are allowed")
+                throw failure(name, "has \(elements.count) elements, but the limit is \(limit)")
             }
             return elements
         case .some(let other): throw failure(name, "is \(other.kind), expected an array")
@@ -110,7 +110,7 @@ struct Fields {
 
     /// A required member: what is read must be there.
     func required<Value>(_ name: String, _ value: Value?) throws(HandlerError) -> Value {
-        guard let value else { throw failure(name, "is missing") }
+        guard let value else { throw failure(name, "is required") }
         return value
     }
 }

@@ -8,8 +8,6 @@ struct JSONParser {
     /// The value is handed on as it is spelled: what no reader of ours could hold is not refused.
     private var isVerbatim = false
     private var handedOn: String?
-    /// The arrays and objects around the position, for messages.
-    private var open: [JSONPullParser.Kind] = []
 
     /// - Parameter name: of a member of the document whose value is only handed on.
     static func parse(_ bytes: [UInt8], handingOn name: String? = nil) throws(HandlerError) -> JSONValue {
@@ -73,8 +71,8 @@ struct JSONParser {
         do {
             return try body(&parser)
         } catch {
-            let line = reportsLine ? ", in line \(1 + bytes[..<error.offset].count { $0 == UInt8(ascii: "\n") })" : ""
-            throw .invalidPayload("not valid JSON: \(parser.words(for: error)) (at byte \(error.offset)\(line))")
+            let line = reportsLine ? ", line \(1 + bytes[..<error.offset].count { $0 == UInt8(ascii: "\n") })" : ""
+            throw .invalidPayload("invalid JSON: \(error.reason) (at byte \(error.offset)\(line))")
         }
     }
 
@@ -85,7 +83,9 @@ struct JSONParser {
     }
 
     private mutating func value(depth: Int) throws(JSONError) -> JSONValue {
-        guard depth < Limits.handledDepth else { throw reader.failure("nested deeper than \(Limits.handledDepth)") }
+        guard depth < Limits.handledDepth else {
+            throw reader.failure("nested deeper than \(Limits.handledDepth) levels")
+        }
         switch try reader.peek() {
         case .object: return .object(try members(depth: depth))
         case .array: return .array(try elements(depth: depth))
@@ -111,9 +111,7 @@ struct JSONParser {
         var elements: [JSONValue] = []
         var isFirst = true
         try reader.beginArray()
-        open.append(.array)
         while try reader.nextElement(isFirst: &isFirst) { elements.append(try value(depth: depth + 1)) }
-        open.removeLast()
         return elements
     }
 
@@ -138,38 +136,13 @@ struct JSONParser {
     {
         var isFirst = true
         try reader.beginObject()
-        open.append(.object)
         while let name = try reader.nextKey(isFirst: &isFirst) { try read(&self, name) }
-        open.removeLast()
     }
 
     private func repeated(_ name: String) -> JSONError {
-        reader.failure("the name \"\(name)\" stands twice in one object")
+        reader.failure("duplicate field \"\(name)\"")
     }
 
-    /// Errors of tasks have other words than those of requests. They stay, since dead letters are grouped by them.
-    private func words(for error: JSONError) -> String {
-        let last = reader.bytes[..<error.offset].last { $0 > 0x20 }
-        return switch error.reason {
-        case "ends where a value should be": last == nil ? "it is empty" : "it ends inside a value"
-        case "ends inside an array" where last == UInt8(ascii: "["): "it ends inside a value"
-        case "ends inside an object" where last == UInt8(ascii: "{"),
-            "a comma before the end" where open.last == .object, "expected a key in quotes":
-            "expected a member's name"
-        case "not a value", "a comma before the end": "expected a value"
-        case "ends inside an array", "ends inside an object", #"expected "," or "]""#, #"expected "," or "}""#,
-            "a number with a leading zero", "more bytes after the end of the value":
-            open.last.map { $0 == .array ? "expected , or ]" : "expected , or }" } ?? "something follows the document"
-        case #"expected "{""#: "expected an object"
-        case #"expected ":""#: "expected :"
-        case "ends inside a string": "it ends inside a string"
-        case "a control character in a string": "a control character inside a string"
-        case #"\u without four hexadecimal digits"#: "expected four hexadecimal digits"
-        case "half of a surrogate pair": "a lone surrogate"
-        case "an unknown escape": "unknown escape"
-        default: error.reason
-        }
-    }
 }
 
 extension Limits {

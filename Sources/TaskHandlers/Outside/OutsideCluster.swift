@@ -51,7 +51,8 @@ final class OutsideCluster: ClusterAccess {
             return nil
         }
         guard let answer else {
-            throw HandlerError(type: "asked", message: "the attempt begins again with the answer", isRetryable: false)
+            throw HandlerError(
+                type: "asked", message: "the attempt will restart once the cluster has responded", isRetryable: false)
         }
         var reader = ByteReader(answer)
         do { return try read(&reader) } catch { throw OutsideAnswer.nonsense }

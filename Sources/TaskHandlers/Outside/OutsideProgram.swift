@@ -47,7 +47,7 @@ struct OutsideHandler: TaskHandler {
 }
 
 extension OutsideAnswer {
-    static let nonsense = notRun("the process of the attempt has said what makes no sense")
+    static let nonsense = notRun("the task's subprocess sent an invalid message")
 
     private static func notRun(_ message: String) -> HandlerError {
         HandlerError(type: "attempt_not_run", message: message.start(upTo: Limits.errorBytes), isRetryable: true)
@@ -61,14 +61,14 @@ extension OutsideAnswer {
         // A trap says why in its first line, where it says anything.
         let reason = (lines.first { $0.contains("Fatal error") } ?? lines.last).map { ": \($0)" } ?? ""
         guard signal == 0 else {
-            let message = "this task ends its process: it ran in one of its own, which signal \(signal) has ended"
+            let message = "the task crashed its isolated subprocess with signal \(signal)"
             throw HandlerError(
                 type: HandlerError.processEnded, message: (message + reason).start(upTo: Limits.errorBytes),
                 isRetryable: true)
         }
         // Its settings may have changed since the node read them.
         guard let kind = Kind(rawValue: code) else {
-            throw Self.notRun("the process of the attempt has ended with \(code)" + reason)
+            throw Self.notRun("the task's subprocess exited with code \(code)" + reason)
         }
         // Dropped: the attempt fails with that.
         guard let answer = try? OutsideAnswer(kind, end.output) else { throw Self.nonsense }

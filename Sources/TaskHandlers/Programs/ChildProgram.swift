@@ -44,8 +44,8 @@ struct ChildProgram: Sendable {
         init() throws(HandlerError) {
             var ends: [Int32] = [-1, -1]
             let isMade = child_pipe(&ends) == 0
-            reading = try Descriptor(isMade ? ends[0] : -1, "make", "a pipe")
-            writing = try Descriptor(ends[1], "make", "a pipe")
+            reading = try Descriptor(isMade ? ends[0] : -1, "create", "a pipe")
+            writing = try Descriptor(ends[1], "create", "a pipe")
         }
     }
 
@@ -197,7 +197,7 @@ struct ChildProgram: Sendable {
             guard output.bytes.count <= program.outputBytes else {
                 throw HandlerError(
                     type: "result_too_large",
-                    message: "the program has written more than the \(program.outputBytes) bytes that are kept",
+                    message: "the program's output exceeds the limit of \(program.outputBytes) bytes",
                     isRetryable: false)
             }
             let kept = max(Limits.errorBytes, program.mask.longestBytes)
@@ -211,7 +211,10 @@ struct ChildProgram: Sendable {
             guard lines.bytes.count <= HandlerLimits.programLineBytes else {
                 throw HandlerError(
                     type: "line_too_long",
-                    message: "a line on descriptor 3 may have \(HandlerLimits.programLineBytes) bytes",
+                    message: """
+                        a line written to file descriptor 3 exceeds the limit of \
+                        \(HandlerLimits.programLineBytes) bytes
+                        """,
                     isRetryable: false)
             }
             return isMore

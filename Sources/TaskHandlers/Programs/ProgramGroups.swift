@@ -64,7 +64,7 @@ final class ProgramGroups: Sendable {
         guard silence >= 0, child_pipe(&ends) == 0 else { return (0, nil) }
         defer { close(ends[0]) }
         // Dropped: as where it is called.
-        let pipe = try? Descriptor(ends[1], "make", "a pipe")
+        let pipe = try? Descriptor(ends[1], "create", "a pipe")
         // A shell that somebody has stopped holds up no program.
         _ = fcntl(ends[1], F_SETFL, O_NONBLOCK)
         let words: [String] = ["sh", "-c", script]

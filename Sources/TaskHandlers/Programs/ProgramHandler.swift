@@ -33,7 +33,7 @@ struct ProgramHandler: TaskHandler {
         let name = try fields.required("program", try fields.string("program"))
         let arguments = try fields.strings("arguments", upTo: HandlerLimits.programArguments)
         guard !arguments.contains(where: { $0.utf8.contains(0) }) else {
-            throw fields.failure("arguments", "has one with a NUL")
+            throw fields.failure("arguments", "must not contain NUL characters")
         }
         let path = try path(of: name, fields)
         var named = AttemptSecrets(secrets, for: attempt)
@@ -62,20 +62,20 @@ struct ProgramHandler: TaskHandler {
         guard let value = fields.value("environment") else { return [:] }
         guard case .object(let members) = value, members.count <= HandlerLimits.programVariables else {
             throw fields.failure(
-                "environment", "must be an object of at most \(HandlerLimits.programVariables) secrets")
+                "environment", "must be an object with at most \(HandlerLimits.programVariables) secrets")
         }
         var variables: [String: String] = [:]
         for member in members {
             let (name, place) = (member.name, "environment.\(member.name.prefix(100))")
             guard SecretRules.isVariable(name) else {
-                throw fields.failure(place, "is no name of a variable: \(SecretRules.variables)")
+                throw fields.failure(place, "is not a valid variable name; use \(SecretRules.variables)")
             }
             guard !inherited.contains(name), !name.hasPrefix("TASK_"), !name.hasPrefix("LD_") else {
-                throw fields.failure(place, "belongs to the node or to the system")
+                throw fields.failure(place, "is reserved by the node or the operating system")
             }
             // A prefix would be a value of his own.
             guard case .object(let parts) = member.value, parts.map(\.name) == ["secret"] else {
-                throw fields.failure(place, "must be {\"secret\": NAME}: other values belong into input or arguments")
+                throw fields.failure(place, "must be {\"secret\": NAME}; pass other values in input or arguments")
             }
             variables[name] = try secrets.text(
                 of: member.value, at: "\(fields.place).\(place)", to: .exec(program: program, variable: name))
@@ -86,16 +86,16 @@ struct ProgramHandler: TaskHandler {
     private func path(of name: String, _ fields: Fields) throws(HandlerError) -> String {
         guard !name.isEmpty, !name.hasPrefix("."), !name.utf8.contains(0), !name.contains("/") else {
             throw fields.failure(
-                "program", "is \"\(name)\", expected the name of a file in the node's folder of programs")
+                "program", "is \"\(name)\", expected the name of a file in the node's --programs directory")
         }
         let path = "\(folder)/\(name)"
         guard access(path, X_OK) == 0 else {
             // Dropped: only a hint is missing then.
             let known = (try? FileManager.default.contentsOfDirectory(atPath: folder).sorted()) ?? []
-            let hint = nearestName(to: name, among: known).map { ", did you mean \"\($0)\"?" } ?? ""
+            let hint = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" } ?? ""
             // Another node may have it, or this one soon.
             throw HandlerError(
-                type: "unknown_program", message: "there is no program \"\(name)\" in \(folder)\(hint)",
+                type: "unknown_program", message: "program \"\(name)\" not found in \(folder)\(hint)",
                 isRetryable: true)
         }
         return path
@@ -118,7 +118,7 @@ struct ProgramHandler: TaskHandler {
     private static func listen(to lines: AsyncStream<[UInt8]>, _ attempt: TaskAttempt) async throws {
         for await line in lines where !line.isEmpty {
             let fields = try Fields(
-                try JSONParser.parse(line, handingOn: "checkpoint"), at: "descriptor 3",
+                try JSONParser.parse(line, handingOn: "checkpoint"), at: "file descriptor 3",
                 known: ["progress", "note", "checkpoint"])
             if let fraction = try fields.number("progress", in: 0...1) {
                 attempt.progress(fraction, try fields.string("note"))
@@ -136,7 +136,7 @@ struct ProgramHandler: TaskHandler {
         try Task.checkCancellation()
         let signal = end.status & 0x7F
         let code = end.status >> 8 & 0xFF
-        let how = signal == 0 ? "ended with \(code)" : "was ended by signal \(signal)"
+        let how = signal == 0 ? "exited with code \(code)" : "was killed by signal \(signal)"
         let complaint = String(decoding: end.complaint, as: UTF8.self).trimmingCharacters(in: .whitespacesAndNewlines)
         throw HandlerError(
             type: signal == 0 ? "program_failed" : "program_killed",

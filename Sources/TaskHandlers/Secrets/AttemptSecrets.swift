@@ -26,8 +26,10 @@ struct AttemptSecrets {
         let fields = try Fields(reference, at: place, known: ["secret", "prefix"])
         let name = try fields.required("secret", try fields.string("secret"))
         let prefix = try fields.string("prefix") ?? ""
-        guard SecretRules.isName(name) else { throw fields.failure("secret", "is no name: \(SecretRules.names)") }
-        guard let folder else { throw unknown(name, "it was started without --secrets") }
+        guard SecretRules.isName(name) else {
+            throw fields.failure("secret", "is not a valid secret name; use \(SecretRules.names)")
+        }
+        guard let folder else { throw unknown(name, "the node was started without --secrets") }
         let secret: String?
         let rules: SecretRules
         do throws(SecretFolder.Invalid) {
@@ -38,13 +40,14 @@ struct AttemptSecrets {
                 type: "secret_unreadable", message: "\(node) cannot use the secret \"\(name)\": \(error)",
                 isRetryable: true)
         }
-        guard let secret else { throw unknown(name, "there is no such file in \(folder.path)") }
+        guard let secret else { throw unknown(name, "no such file in \(folder.path)") }
         guard rules.allows(name, to: destination) else {
             throw HandlerError(
                 type: "secret_not_allowed",
                 message:
-                    "\(place): \(node) does not let the secret \"\(name)\" go there; that takes the line "
-                    + "`\(name) = \(destination)` in \(folder.path)/\(SecretRules.fileName)", isRetryable: false)
+                    "\(place): \(node) does not allow secret \"\(name)\" to be sent to this destination; add "
+                    + "the line `\(name) = \(destination)` to \(folder.path)/\(SecretRules.fileName)",
+                isRetryable: false)
         }
         mask.add(secret)
         return prefix + secret

@@ -21,7 +21,7 @@ public struct SecretFolder: Sendable, Equatable {
     func rules() throws(Invalid) -> SecretRules {
         let file = "\(path)/\(SecretRules.fileName)"
         guard let text = try text(of: SecretRules.fileName) else {
-            throw Invalid(description: "there is no file \(file), which says where each secret may go")
+            throw Invalid(description: "\(file) not found; this file must list the allowed destinations of each secret")
         }
         do {
             return try SecretRules(text)
@@ -52,10 +52,10 @@ public struct SecretFolder: Sendable, Equatable {
             throw Invalid(description: error.message)
         }
         guard bytes.count <= HandlerLimits.secretBytes else {
-            throw Invalid(description: "\(file) has more than \(HandlerLimits.secretBytes) bytes")
+            throw Invalid(description: "\(file) is larger than \(HandlerLimits.secretBytes) bytes")
         }
         guard !bytes.contains(0), let text = String(validating: bytes, as: UTF8.self) else {
-            throw Invalid(description: "\(file) is no text in UTF-8")
+            throw Invalid(description: "\(file) is not valid UTF-8 text")
         }
         return text
     }

@@ -42,8 +42,11 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
     }
 
     static let fileName = "allow"
-    static let names = "1 to \(HandlerLimits.secretNameBytes) of a-z A-Z 0-9 . _ -, the first no dot, and not \"allow\""
-    static let variables = "a-z A-Z 0-9 _, the first no digit"
+    static let names = """
+        1 to \(HandlerLimits.secretNameBytes) letters, digits, dots, underscores or hyphens (not starting with a \
+        dot, and not "allow")
+        """
+    static let variables = "letters, digits and underscores (not starting with a digit)"
 
     private var rules: [Rule] = []
 
@@ -58,22 +61,22 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
                 .map { $0.split { $0.properties.isWhitespace }.map { String($0) } }
             guard sides.count == 2, sides[0].count == 1 else { throw expected("NAME = WHERE") }
             let (name, words) = (sides[0][0], sides[1])
-            guard Self.isName(name) else { throw expected("a name of \(Self.names)") }
+            guard Self.isName(name) else { throw expected("a secret name of \(Self.names)") }
             let destination: Destination
             switch (words.first ?? "", words.count) {
             case ("email", 1): destination = .email
             case ("http", 2):
                 // Dropped: its words could quote a password.
                 guard let site = try? WebAddress(words[1]), site.target == "/" else {
-                    throw expected("http://HOST or https://HOST, with a port or without, and no path")
+                    throw expected("http://HOST or https://HOST, with an optional port and no path")
                 }
                 destination = .http(site)
             case ("exec", 2...3):
                 guard !words[1].utf8.contains(UInt8(ascii: "/")) else {
-                    throw expected("the name of a program, without its folder")
+                    throw expected("a program name without a directory")
                 }
                 guard words.dropFirst(2).allSatisfy(Self.isVariable) else {
-                    throw expected("a variable of \(Self.variables)")
+                    throw expected("a variable name of \(Self.variables)")
                 }
                 destination = .exec(program: words[1], variable: words.dropFirst(2).first)
             default: throw expected("`http SITE`, `exec PROGRAM`, `exec PROGRAM VARIABLE` or `email` after the =")

@@ -65,7 +65,7 @@ public struct TieBreaker: Sendable {
     private static let missing = constant("missing")
 
     private static func constant(_ text: String) -> NodeName {
-        guard let name = NodeName(text) else { preconditionFailure("\(text) is a name") }
+        guard let name = NodeName(text) else { preconditionFailure("\(text) is not a valid node name") }
         return name
     }
 

@@ -129,7 +129,9 @@ extension ViewAgreement {
     mutating func force(_ view: View, at now: Instant, into effects: inout [Effect]) {
         guard let current = record.view else { return }
         do throws(ViewError) {
-            guard view.isForced(after: current) else { throw .illegalChange("its number does not jump") }
+            guard view.isForced(after: current) else {
+                throw .illegalChange("a forced view must skip ahead in view numbers")
+            }
             try view.validate(after: current)
         } catch {
             effects.append(.refused(.invalidView(error), from: myself.id.name))

@@ -59,14 +59,14 @@ public struct AppSettings: Hashable, Sendable {
     }
 
     fileprivate func validate() throws(ViewError) {
-        guard NodeName.isValid(name) else { throw .malformed("the name of an app") }
+        guard NodeName.isValid(name) else { throw .malformed("invalid app name") }
         for names in [types.map(\.name), queues.map(\.name), schedules.map(\.name)] {
             guard zip(names, names.dropFirst()).allSatisfy({ $0 < $1 }) else {
-                throw .malformed("what the app \(name) says does not ascend by name")
+                throw .malformed("the declarations of app \(name) are not sorted by name")
             }
         }
         guard types.allSatisfy({ (1...Limits.typeDefaultsBytes).contains($0.defaults.count) }) else {
-            throw .malformed("the defaults of a type of the app \(name)")
+            throw .malformed("invalid task type defaults in app \(name)")
         }
     }
 }
@@ -161,10 +161,10 @@ extension ClusterSettings {
 
     func validateApps() throws(ViewError) {
         guard apps.count <= Limits.apps, apps.reduce(0, { $0 + $1.cost }) <= Limits.appsBytes else {
-            throw .malformed("\(apps.count) apps")
+            throw .malformed("too many apps (\(apps.count))")
         }
         guard zip(apps, apps.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
-            throw .malformed("apps do not ascend by name")
+            throw .malformed("apps are not sorted by name")
         }
         for app in apps { try app.validate() }
     }

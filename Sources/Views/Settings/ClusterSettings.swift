@@ -96,10 +96,10 @@ public struct QueueSettings: Hashable, Sendable {
 
     func validate() throws(ViewError) {
         func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("\(what) of the queue \(name)") }
+            guard holds else { throw .malformed("queue \(name): invalid \(what)") }
         }
-        guard NodeName.isValid(name) else { throw .malformed("the name of a queue") }
-        try require(self != QueueSettings(name: name), "empty settings")
+        guard NodeName.isValid(name) else { throw .malformed("invalid queue name") }
+        try require(self != QueueSettings(name: name), "settings (none is set)")
         try require(maxRetries.map { $0 <= Limits.retries } ?? true, "retries")
         try require(retry.map { $0.maxRetries == 0 && $0.jitter <= 1000 } ?? true, "retry")
         try require(timeout.map { $0 <= Limits.timeoutSeconds * 1000 } ?? true, "timeout")

@@ -70,9 +70,9 @@ public struct ScheduleSettings: Hashable, Sendable {
 
     func validate() throws(ViewError) {
         func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("\(what) of the schedule \(name)") }
+            guard holds else { throw .malformed("schedule \(name): invalid \(what)") }
         }
-        guard NodeName.isValid(name) else { throw .malformed("the name of a schedule") }
+        guard NodeName.isValid(name) else { throw .malformed("invalid schedule name") }
         switch timing {
         case .cron(let text, let zone):
             try require((1...Limits.cronBytes).contains(text.utf8.count), "cron expression")
@@ -133,13 +133,13 @@ extension ClusterSettings {
     }
 
     func validateSchedules() throws(ViewError) {
-        guard schedules.count <= Limits.schedules else { throw .malformed("\(schedules.count) schedules") }
+        guard schedules.count <= Limits.schedules else { throw .malformed("too many schedules (\(schedules.count))") }
         guard zip(schedules, schedules.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
-            throw .malformed("schedules do not ascend by name")
+            throw .malformed("schedules are not sorted by name")
         }
         for schedule in schedules { try schedule.validate() }
         guard schedules.reduce(0, { $0 + $1.cost }) <= Limits.schedulesBytes else {
-            throw .malformed("the schedules take too many bytes")
+            throw .malformed("the schedules exceed their total size limit")
         }
     }
 }

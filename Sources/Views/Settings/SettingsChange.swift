@@ -149,24 +149,26 @@ extension ClusterSettings {
     }
 
     func validate() throws(ViewError) {
-        guard (1...Limits.copies).contains(Int(copies)) else { throw .malformed("\(copies) copies") }
-        guard queues.count <= Limits.configuredQueues else { throw .malformed("\(queues.count) queues") }
+        guard (1...Limits.copies).contains(Int(copies)) else { throw .malformed("invalid replica count (\(copies))") }
+        guard queues.count <= Limits.configuredQueues else { throw .malformed("too many queues (\(queues.count))") }
         guard zip(queues, queues.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
-            throw .malformed("queues do not ascend by name")
+            throw .malformed("queues are not sorted by name")
         }
         for queue in queues { try queue.validate() }
         guard subscriptions.count <= Limits.subscriptions else {
-            throw .malformed("\(subscriptions.count) subscriptions")
+            throw .malformed("too many subscriptions (\(subscriptions.count))")
         }
         guard zip(subscriptions, subscriptions.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
-            throw .malformed("subscriptions do not ascend by name")
+            throw .malformed("subscriptions are not sorted by name")
         }
         for subscription in subscriptions { try subscription.validate() }
         try validateSchedules()
         try validateTypes()
         try validateApps()
         try validateTokens()
-        guard applied.count <= Limits.appliedChanges else { throw .malformed("\(applied.count) changes of settings") }
+        guard applied.count <= Limits.appliedChanges else {
+            throw .malformed("too many recorded settings changes (\(applied.count))")
+        }
     }
 }
 

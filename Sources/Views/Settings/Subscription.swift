@@ -18,9 +18,9 @@ public struct Subscription: Hashable, Sendable {
     var cost: Int { 16 + name.utf8.count + pattern.text.utf8.count + task.count }
 
     func validate() throws(ViewError) {
-        guard NodeName.isValid(name) else { throw .malformed("the name of a subscription") }
+        guard NodeName.isValid(name) else { throw .malformed("invalid subscription name") }
         guard (1...Limits.subscribedTaskBytes).contains(task.count) else {
-            throw .malformed("the task of the subscription \(name)")
+            throw .malformed("subscription \(name) has an invalid task")
         }
     }
 }

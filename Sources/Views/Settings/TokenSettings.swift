@@ -74,16 +74,16 @@ public struct TokenSettings: Hashable, Sendable {
 
     func validate() throws(ViewError) {
         func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("\(what) of the token \(name)") }
+            guard holds else { throw .malformed("token \(name): invalid \(what)") }
         }
-        guard NodeName.isValid(name) else { throw .malformed("the name of a token") }
-        try require(digest.count == Limits.tokenDigestBytes, "the digest")
+        guard NodeName.isValid(name) else { throw .malformed("invalid token name") }
+        try require(digest.count == Limits.tokenDigestBytes, "digest")
         try require(!scopes.isEmpty && scopes.isSubset(of: .all), "scopes")
-        try require(max(queues.count, types.count) <= Limits.tokenPatterns, "the number of patterns")
-        try require((queues + types).allSatisfy(Self.isPattern), "a pattern")
+        try require(max(queues.count, types.count) <= Limits.tokenPatterns, "pattern count")
+        try require((queues + types).allSatisfy(Self.isPattern), "pattern")
         // Who may make tokens could make one without patterns.
         try require(!hasPatterns || !scopes.contains(.admin), "patterns")
-        try require(rate.map { (1...Limits.tokenRate).contains($0) } ?? true, "the rate")
+        try require(rate.map { (1...Limits.tokenRate).contains($0) } ?? true, "rate")
     }
 }
 
@@ -107,9 +107,9 @@ extension ClusterSettings {
     }
 
     func validateTokens() throws(ViewError) {
-        guard tokens.count <= Limits.tokens else { throw .malformed("\(tokens.count) tokens") }
+        guard tokens.count <= Limits.tokens else { throw .malformed("too many tokens (\(tokens.count))") }
         guard zip(tokens, tokens.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
-            throw .malformed("tokens do not ascend by name")
+            throw .malformed("tokens are not sorted by name")
         }
         for token in tokens { try token.validate() }
     }

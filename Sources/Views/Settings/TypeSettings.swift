@@ -29,10 +29,10 @@ public struct TypeSettings: Hashable, Sendable {
 
     func validate() throws(ViewError) {
         func require(_ holds: Bool, _ what: String) throws(ViewError) {
-            guard holds else { throw .malformed("\(what) of the task type \(name)") }
+            guard holds else { throw .malformed("task type \(name): invalid \(what)") }
         }
-        guard (1...Limits.nameBytes).contains(name.utf8.count) else { throw .malformed("the name of a task type") }
-        try require(self != TypeSettings(name: name), "empty settings")
+        guard (1...Limits.nameBytes).contains(name.utf8.count) else { throw .malformed("invalid task type name") }
+        try require(self != TypeSettings(name: name), "settings (none is set)")
         try require(endpoint.map { (1...Limits.urlBytes).contains($0.utf8.count) } ?? true, "endpoint")
         try require(concurrency != 0, "concurrency")
         try require(breaker.map { (1...Limits.breakerFailures).contains($0.failures) } ?? true, "breaker")
@@ -72,9 +72,9 @@ extension ClusterSettings {
     }
 
     func validateTypes() throws(ViewError) {
-        guard types.count <= Limits.configuredTypes else { throw .malformed("\(types.count) task types") }
+        guard types.count <= Limits.configuredTypes else { throw .malformed("too many task types (\(types.count))") }
         guard zip(types, types.dropFirst()).allSatisfy({ $0.name < $1.name }) else {
-            throw .malformed("task types do not ascend by name")
+            throw .malformed("task types are not sorted by name")
         }
         for type in types { try type.validate() }
     }
