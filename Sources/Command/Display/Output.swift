@@ -41,6 +41,14 @@ package func say(paragraph: String) { say(paragraph.components(separatedBy: "\n"
 
 func say(json: [UInt8]) { writeToOutput(printable(json: String(decoding: json, as: UTF8.self)) + "\n") }
 
+/// Prints a document that the command line builds itself as one line of JSON, with snake_case keys like the API's.
+package func say(encoding document: some Encodable) throws {
+    let encoder = JSONEncoder()
+    encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
+    encoder.keyEncodingStrategy = .convertToSnakeCase
+    say(json: Array(try encoder.encode(document)))
+}
+
 /// Overwrites the terminal's current line, and leaves the cursor at its end.
 func say(inPlace line: String) { writeToOutput("\r\u{1B}[K" + rendered(line)) }
 

@@ -113,7 +113,7 @@ package struct Table {
             }
             return text
         }
-        return [line(columns.map { Cell($0.title, .grey) })] + rows.map(line)
+        return [line(columns.map { Cell($0.title.uppercased(), .grey) })] + rows.map(line)
     }
 }
 

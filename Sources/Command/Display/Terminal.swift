@@ -51,7 +51,7 @@ func isOutputClosed() -> Bool {
     return poll(&output, 1, 0) > 0 && Int32(output.revents) & (POLLERR | POLLNVAL) != 0
 }
 
-/// Tells how something goes on: on a terminal one line that is written over, else a line per change.
+/// A progress line that is updated in place. It is shown only on a terminal, so that it stays out of pipes and logs.
 actor Progress {
     private let terminal: Terminal
     private var last = ""
@@ -60,14 +60,10 @@ actor Progress {
     init(_ terminal: Terminal = .output) { self.terminal = terminal }
 
     func show(_ text: String) {
-        guard text != last else { return }
+        guard terminal.isInteractive, text != last else { return }
         last = text
-        if terminal.isInteractive {
-            say(inPlace: text)
-            isOpen = true
-        } else {
-            say(text)
-        }
+        say(inPlace: text)
+        isOpen = true
     }
 
     /// Leaves what was shown last and begins a new line.
@@ -77,7 +73,7 @@ actor Progress {
     }
 }
 
-/// `0.12 s`
+/// `0.12s`
 package func shown(_ duration: Duration, digits: Int = 1) -> String {
-    String(format: "%.\(digits)f s", duration / .seconds(1))
+    String(format: "%.\(digits)fs", duration / .seconds(1))
 }

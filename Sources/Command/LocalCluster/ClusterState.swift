@@ -92,7 +92,7 @@ extension ClusterState.Node {
 }
 
 extension ClusterState.Node.Condition {
-    /// For a table or a sentence: `killed 3 s ago`.
+    /// For a table or a sentence: `killed 3s ago`.
     func text(at now: Date) -> String {
         func ago(_ date: Date?) -> String { date.map { " " + age(now.timeIntervalSince($0)) + " ago" } ?? "" }
         switch self {
@@ -100,22 +100,22 @@ extension ClusterState.Node.Condition {
         case .paused(let since): return "paused" + ago(since)
         case .killed(let at): return "killed" + ago(at)
         case .stopped(let at): return "stopped" + ago(at)
-        case .ended: return "ended by itself: see its log"
+        case .ended: return "exited unexpectedly"
         }
     }
 }
 
-/// `0.12 s`, `1.8 s`, then as `age`; never negative.
+/// `0.12s`, `1.8s`, then as `age`; never negative.
 func span(_ seconds: Double) -> String {
     if seconds >= 9.95 { return age(seconds) }
-    return String(format: seconds < 0.995 ? "%.2f s" : "%.1f s", max(0, seconds))
+    return String(format: seconds < 0.995 ? "%.2fs" : "%.1fs", max(0, seconds))
 }
 
-/// `3 s`, `5 min`, `2 h`, `4 d`; never negative.
+/// `67s`, `5m`, `2h`, `4d`; never negative.
 func age(_ seconds: Double) -> String {
     let seconds = max(0, seconds)
-    if seconds < 120 { return "\(Int(seconds)) s" }
-    if seconds < 7200 { return "\(Int(seconds / 60)) min" }
-    if seconds < 172_800 { return "\(Int(seconds / 3600)) h" }
-    return "\(Int(seconds / 86_400)) d"
+    if seconds < 120 { return "\(Int(seconds))s" }
+    if seconds < 7200 { return "\(Int(seconds / 60))m" }
+    if seconds < 172_800 { return "\(Int(seconds / 3600))h" }
+    return "\(Int(seconds / 86_400))d"
 }

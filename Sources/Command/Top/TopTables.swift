@@ -103,17 +103,3 @@ extension TopTable {
         }
     }
 }
-
-extension MemberDocument {
-    /// In a word.
-    var condition: (String, Terminal.Colour?) {
-        switch state {
-        case "alive" where load.isDraining: ("draining", .yellow)
-        case "alive" where unready != nil: ("waiting", .yellow)
-        case "alive": ("alive", .green)
-        case "suspect": ("silent", .yellow)
-        case "dead": ("gone", .red)
-        default: (state, .yellow)
-        }
-    }
-}

@@ -4,19 +4,22 @@ import ArgumentParser
 
 struct Dismiss: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract:
-            "Removes a node: one that runs hands over what it has and ends; one that is dead is no longer waited for.",
-        discussion: "Without it a dead node counts as missing for ten minutes. Example: apus dismiss node-7")
+        abstract: "Remove a node from the cluster.",
+        discussion: """
+            A running node hands its tasks to other nodes and exits. A dead node is removed immediately; otherwise the \
+            cluster reports it as missing for 10 minutes.
 
-    @Argument(help: "Its name; of a cluster on this machine, the number suffices.")
+            Example: apus dismiss node-7
+            """)
+
+    @Argument(help: "Node name. In the local cluster, 2 is short for node-2.")
     var name: String
 
     @OptionGroup var change: ChangeOptions
 
     func run() async throws {
-        let local = change.cluster.isLocal ? LocalNodeIndex(argument: name).map { "node-\($0.number)" } : nil
         let (document, answer) = try await change.cluster.client().ask(
-            .post, "/api/nodes/\(try pathStep(local ?? name, "node"))/leave", as: StatusDocument.self)
-        change.say(answer, "\(document.node) is dismissed: the others go on without it")
+            .post, "/api/nodes/\(try pathStep(change.cluster.nodeName(name), "node"))/leave", as: StatusDocument.self)
+        change.say(answer, "Node \(document.node) is leaving the cluster.")
     }
 }

@@ -5,41 +5,69 @@ import Foundation
 
 struct Drain: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Tells a local node to take no new work, and to finish or hand over what it has.",
-        discussion: "The node stays in the cluster. `restart` ends the drain.")
+        abstract: "Stop a node from taking new tasks.",
+        discussion: """
+            The node finishes its running tasks and hands the others to its peers. It stays in the cluster, and takes \
+            tasks again after a restart.
 
-    @Argument(help: "Which: node-2, or 2.")
-    var index: LocalNodeIndex
+            Example: apus drain node-2 --wait --node https://queue.example.com
+            """)
 
-    @Flag(help: "Returns when it has nothing left.")
+    @Argument(help: "Node name. In the local cluster, its <index> is enough: 2 for node-2.")
+    var name: String
+
+    @Flag(help: "Wait until the node has no tasks left.")
     var wait = false
 
+    @OptionGroup var change: ChangeOptions
+
+    private static let requestTimeout = Duration.seconds(5)
+
     func run() async throws {
+        let name = change.cluster.nodeName(name)
+        let client = try client()
+        let (document, answer) = try await client.ask(
+            .post, "/api/nodes/\(try pathStep(name, "node"))/drain", as: StatusDocument.self)
+        change.say(answer, "Node \(document.node) is draining and takes no new tasks.")
+        guard wait else { return }
+        try await waitUntilDrained(name, client)
+        guard !change.json else { return }
+        let restart = change.cluster.isLocal ? "Run `\(calledAs) restart \(name)`" : "Restart it"
+        say("Node \(name) is drained. \(restart) to put it back in service.")
+    }
+
+    /// A local node gets the request directly, so draining it does not depend on its peers.
+    private func client() throws -> ClusterClient {
+        let client = try change.cluster.client()
+        guard change.cluster.isLocal, let index = LocalNodeIndex(argument: name) else { return client }
         let home = ClusterFolder()
         let node = try home.require(index.number, in: home.require())
         guard node.condition == .running else {
             throw CommandFailure("\(node.name) is not running (\(node.condition.text(at: .now)))")
         }
-        let answer = try await ClusterClient.send(.post, "/api/cluster/drain", to: node.url, limit: .seconds(5))
-        let status = try answer.document(as: StatusDocument.self)
-        say("\(status.node) is \(status.status): it takes no new work, and finishes or hands over what it has")
-        if wait { try await awaitEnd(of: node) }
+        return ClusterClient(nodes: [node.url])
     }
 
-    private func awaitEnd(of node: ClusterState.Node) async throws {
+    private func waitUntilDrained(_ name: String, _ client: ClusterClient) async throws {
         let progress = Progress()
         while true {
-            let document = try await ClusterClient.send(.get, "/api/cluster", to: node.url, limit: .seconds(5))
+            let cluster = try await client.first("/api/cluster", within: Self.requestTimeout) { $0.status == 200 }
                 .document(as: ClusterDocument.self)
-            guard let member = document.members.first(where: { $0.name == node.name }) else {
-                throw CommandFailure("\(node.name) does not know itself as a member")
-            }
-            let busy = member.busy ?? 0
-            if busy == 0, member.load.open == 0 { break }
-            await progress.show("\(node.name) runs \(busy) tasks, and owns \(member.load.open) that are open")
+            guard let remaining = try Self.remainingWork(of: name, in: cluster) else { break }
+            if !change.json { await progress.show("Waiting for \(name): \(remaining)") }
             try await Task.sleep(for: .milliseconds(200))
         }
         await progress.end()
-        say("\(node.name) has nothing left: `\(calledAs) restart \(node.index)` lets it work again")
+    }
+
+    /// Describes the work that the node still has, or returns nil if it is drained.
+    static func remainingWork(of name: String, in cluster: ClusterDocument) throws -> String? {
+        guard let member = cluster.members.first(where: { $0.name == name }),
+            !["dead", "left", "absent"].contains(member.state)
+        else { throw CommandFailure("\(name) stopped before it finished draining; see `apus status`") }
+        // Without a response from the node itself, its load may be out of date.
+        guard let busy = member.busy else { return "no response" }
+        if busy == 0, member.load.open == 0 { return nil }
+        return "\(counted(busy, "running task")), \(counted(member.load.open, "unfinished task"))"
     }
 }

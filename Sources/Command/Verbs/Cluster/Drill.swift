@@ -101,18 +101,3 @@ struct Drill: AsyncParsableCommand {
         return duration
     }
 }
-
-extension Duration {
-    /// `250ms`, `5s`, `2m`, `1h`; a number alone is seconds.
-    init?(argument: String) {
-        let units: [(suffix: String, unit: Duration)] = [
-            ("ms", .milliseconds(1)), ("s", .seconds(1)), ("m", .seconds(60)), ("h", .seconds(3600)), ("", .seconds(1)),
-        ]
-        for (suffix, unit) in units where argument.hasSuffix(suffix) {
-            guard let number = UInt32(argument.dropLast(suffix.count)) else { continue }
-            self = unit * Int(number)
-            return
-        }
-        return nil
-    }
-}

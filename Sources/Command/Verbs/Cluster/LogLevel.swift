@@ -5,10 +5,10 @@ import ArgumentParser
 
 struct LogLevel: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Sets what a node logs, while it runs.",
+        abstract: "Change the log level of a running node.",
         discussion: "Example: apus log-level node-2 debug --for 5m")
 
-    @Argument(help: "Its name; of a cluster on this machine, the number suffices.")
+    @Argument(help: "Node name. In the local cluster, 2 is short for node-2.")
     var name: String
 
     @Argument(help: "trace, debug, info, notice, warning, error or critical.")
@@ -16,15 +16,15 @@ struct LogLevel: AsyncParsableCommand {
 
     @Option(
         name: .customLong("for"),
-        help: ArgumentHelp("Afterwards the level of before holds again: 30s, 5m, 2h.", valueName: "time"))
+        help: ArgumentHelp("Revert to the previous level after this duration, such as 5m.", valueName: "duration"))
     var time: String?
 
     @OptionGroup var change: ChangeOptions
 
     func run() async throws {
-        let local = change.cluster.isLocal ? LocalNodeIndex(argument: name).map { "node-\($0.number)" } : nil
+        let node = try pathStep(change.cluster.nodeName(name), "node")
         let (document, answer) = try await change.cluster.client().ask(
-            .put, "/api/nodes/\(try pathStep(local ?? name, "node"))/log-level", body: try body(),
+            .put, "/api/nodes/\(node)/log-level", body: try body(),
             as: LogLevelDocument.self)
         change.say(answer, Self.sentence(document))
     }
@@ -32,11 +32,16 @@ struct LogLevel: AsyncParsableCommand {
     /// The server judges the level, and names those that there are.
     func body() throws -> [UInt8] {
         var fields = ["level": JSONValue.string(level)]
-        if let time { fields["for"] = .number(try Schedule.SetSchedule.seconds(time, "--for")) }
+        if let time {
+            guard let duration = Duration(argument: time) else {
+                throw ValidationError("--for: invalid value `\(time)`; expected a duration such as 30s, 5m or 2h")
+            }
+            fields["for"] = .number(duration / .seconds(1))
+        }
         return JSONWriter.bytes(of: JSONValue.object(fields))
     }
 
     static func sentence(_ document: LogLevelDocument) -> String {
-        "\(document.node) logs from \(document.level) up" + (document.time.map { ", for \(span($0))" } ?? "")
+        "Log level of \(document.node) set to \(document.level)" + (document.time.map { " for \(span($0))." } ?? ".")
     }
 }

@@ -1,0 +1,60 @@
+extension Duration {
+    /// Parses a duration in a flag or a setting: `500ms`, `30s`, `1.5m`, `2h`, `7d` or `1h30m`.
+    ///
+    /// - Parameter bareUnit: the unit of a number without a suffix.
+    package init?(argument: String, bareUnit: Duration = .seconds(1)) {
+        let units = ["ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400]
+        var seconds = 0.0
+        if let number = Double(argument) {
+            seconds = number * (bareUnit / .seconds(1))
+        } else {
+            var rest = argument[...]
+            repeat {
+                let digits = rest.prefix { $0.isNumber || $0 == "." }
+                let suffix = rest.dropFirst(digits.count).prefix(while: \.isLetter)
+                guard let number = Double(digits), let unit = units[String(suffix)] else { return nil }
+                seconds += number * unit
+                rest = rest.dropFirst(digits.count + suffix.count)
+            } while !rest.isEmpty
+        }
+        // The upper limit, 136 years, keeps later arithmetic from overflowing. NaN fails both comparisons.
+        guard seconds >= 0, seconds <= Double(UInt32.max) else { return nil }
+        self = .microseconds(Int64((seconds * 1_000_000).rounded()))
+    }
+
+    /// The duration in the largest unit that divides it, in the form that `init(argument:)` parses.
+    package var argumentText: String {
+        let total = Int64((self / .milliseconds(1)).rounded())
+        guard total != 0 else { return "0" }
+        let units: [(suffix: String, size: Int64)] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)]
+        return units.first { total % $0.size == 0 }.map { "\(total / $0.size)\($0.suffix)" } ?? "\(total)ms"
+    }
+}
+
+/// A size in a flag or a setting: a number of bytes, or `64K`, `256M`, `1.5G` or `1T`.
+///
+/// Units are powers of 1024 in every spelling (`2G`, `2g`, `2GB`, `2GiB`), as in Docker.
+package enum ByteSize {
+    private static let units = ["K", "M", "G", "T"]
+
+    package static func parse(_ text: String) -> Int? {
+        if let bytes = Int(text) { return bytes >= 0 ? bytes : nil }
+        let digits = text.prefix { $0.isNumber || $0 == "." }
+        let suffix = text.dropFirst(digits.count).uppercased()
+        if suffix == "B" { return Int(digits) }
+        guard let number = Double(digits),
+            let index = units.firstIndex(where: { [$0, $0 + "B", $0 + "IB"].contains(suffix) })
+        else { return nil }
+        return Int(exactly: (number * Double(size(ofUnit: index))).rounded())
+    }
+
+    /// The size in the largest unit that divides it, in the form that `parse` accepts.
+    package static func text(_ bytes: Int) -> String {
+        guard bytes > 0, let index = units.indices.last(where: { bytes % size(ofUnit: $0) == 0 }) else {
+            return String(bytes)
+        }
+        return "\(bytes / size(ofUnit: index))\(units[index])"
+    }
+
+    private static func size(ofUnit index: Int) -> Int { 1 << (10 * (index + 1)) }
+}

@@ -1,0 +1,52 @@
+import ApusAPIModel
+import ApusAPIReports
+import ArgumentParser
+
+struct Nodes: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        abstract: "List, drain and remove the nodes of a cluster.",
+        subcommands: [ListNodes.self, Drain.self, DismissNode.self, LogLevel.self], defaultSubcommand: ListNodes.self)
+
+    struct ListNodes: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "list", abstract: "List the nodes with their state and load.")
+
+        @Flag(help: "Show all columns.")
+        var wide = false
+
+        @Flag(help: "Print the nodes as JSON.")
+        var json = false
+
+        @OptionGroup var client: ClientOptions
+
+        private struct Document: Encodable {
+            var nodes: [MemberDocument]
+        }
+
+        func run() async throws {
+            let members = try await client.client().first("/api/cluster") { $0.status == 200 }
+                .document(as: ClusterDocument.self).members
+            if json { return try say(encoding: Document(nodes: members)) }
+            say(MemberTable(members: members, isWide: wide).lines(width: Terminal.output.columns, terminal: .output))
+        }
+    }
+
+    /// Wraps `Dismiss` so that its aliases exist only here: `apus delete` would not say what it deletes.
+    struct DismissNode: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "dismiss", abstract: Dismiss.configuration.abstract,
+            discussion: Dismiss.configuration.discussion, aliases: ["delete", "remove"])
+
+        @OptionGroup var command: Dismiss
+
+        func run() async throws { try await command.run() }
+    }
+}
+
+extension ClientOptions {
+    /// The name of the node that a command argument refers to. In the local cluster, `2` means `node-2`.
+    func nodeName(_ argument: String) -> String {
+        guard isLocal, let index = LocalNodeIndex(argument: argument) else { return argument }
+        return "node-\(index.number)"
+    }
+}
