@@ -29,7 +29,7 @@ struct AppParser {
     }
 
     private mutating func read() throws(JSONError) {
-        guard try reader.next(isObjectNamed: "an object with some of \(Self.names.joined(separator: ", "))") else {
+        guard try reader.next(isObjectNamed: "an object with any of \(Self.names.joined(separator: ", "))") else {
             return
         }
         try reader.parser.beginObject()
@@ -68,11 +68,11 @@ struct AppParser {
             let part = place + pointer(to: name)
             let range = try reader.parser.skipValue()
             guard met.count < Limits.declaredParts else {
-                reader.report(place, "may have \(Limits.declaredParts) members")
+                reader.report(place, "must have at most \(Limits.declaredParts) entries")
                 continue
             }
             guard met.insert(name).inserted else {
-                reader.report(part, "given twice")
+                reader.report(part, "must not appear more than once")
                 continue
             }
             try read(&self, name, part, Array(reader.parser.bytes[range]))
@@ -81,7 +81,7 @@ struct AppParser {
 
     private mutating func isName(_ name: String, _ place: String) -> Bool {
         if NodeName.isValid(name) { return true }
-        reader.report(place, "its name must match [a-z0-9][a-z0-9._-]{0,62}")
+        reader.report(place, "has an invalid name; a name \(nameRule)")
         return false
     }
 
@@ -91,7 +91,8 @@ struct AppParser {
         else {
             return reader.report(
                 place,
-                "its name must be 1...\(Limits.nameBytes) bytes without control characters, and none of the cluster's own"
+                "must have a name of 1 to \(Limits.nameBytes) bytes, without control "
+                    + "characters or the reserved prefix \"\(TaskSpec.reservedTypes)\""
             )
         }
         guard body.count <= Limits.typeDefaultsBytes else {

@@ -11,14 +11,14 @@ extension Route {
         Route(
             method: .get, path: "/api/apps", scope: .read,
             operation: Operation(
-                id: "listApps", summary: "What the code of all apps has said last.",
-                answers: [.init(status: 200, description: "Ascending by name.", schema: "Apps")],
+                id: "listApps", summary: "List apps and their declarations.",
+                answers: [.init(status: 200, description: "The apps, sorted by name.", schema: "Apps")],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.apps($1) }),
         Route(
             method: .get, path: "/api/apps/{app}", scope: .read,
             operation: Operation(
-                id: "getApp", summary: "What the code of one app has said last.", parameters: [.app],
+                id: "getApp", summary: "Get an app's declaration.", parameters: [.app],
                 answers: [.init(status: 200, description: "The app.", schema: "App")],
                 problems: [.invalidInput, .notFound, .unavailable]),
             handler: { try await $0.app($1) }),
@@ -27,10 +27,14 @@ extension Route {
             operation: Operation(
                 id: "declareApp",
                 summary:
-                    "Sets what the code of an app says of its types of tasks, queues and schedules, as one change. What it has said "
-                    + "before and does not say again is taken back. What was set by hand goes before it.",
+                    "Apply an app's task types, queues and schedules atomically. Entries "
+                    + "that are no longer declared are removed. Manual settings take precedence.",
                 parameters: [.app, .dryRun], body: "AppDraft",
-                answers: [.init(status: 200, description: "What has changed, or would.", schema: "AppReport")],
+                answers: [
+                    .init(
+                        status: 200, description: "The changes that were made, or would be made in a dry run.",
+                        schema: "AppReport")
+                ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .unknownTaskType,
                     .tooManyApps,
@@ -40,9 +44,13 @@ extension Route {
         Route(
             method: .delete, path: "/api/apps/{app}", scope: .admin,
             operation: Operation(
-                id: "deleteApp", summary: "Takes back all that an app has said. Tasks that wait are kept.",
+                id: "deleteApp", summary: "Delete an app and the settings that it declared. Waiting tasks are kept.",
                 parameters: [.app, .dryRun],
-                answers: [.init(status: 200, description: "What has changed, or would.", schema: "AppReport")],
+                answers: [
+                    .init(
+                        status: 200, description: "The changes that were made, or would be made in a dry run.",
+                        schema: "AppReport")
+                ],
                 problems: [.invalidInput, .notFound, .unavailable]),
             handler: { try await $0.deleteApp($1) }),
     ]
@@ -50,9 +58,9 @@ extension Route {
 
 extension Operation.Parameter {
     fileprivate static let app = Self(
-        name: "app", place: "path", schema: ["type": "string"], description: "The name of an app.")
+        name: "app", place: "path", schema: ["type": "string"], description: "The app name.")
     fileprivate static let dryRun = query(
-        "dry_run", ["type": "boolean", "const": true], "Only tells what would change.")
+        "dry_run", ["type": "boolean", "const": true], "Report the changes without applying them.")
 }
 
 extension API {
@@ -74,7 +82,7 @@ extension API {
             let nearest = nearestName(to: request.parameter, among: settings.apps.map(\.name))
             throw Problem(
                 .notFound,
-                "there is no app \(quoted(request.parameter))" + (nearest.map { ", did you mean \"\($0)\"?" } ?? ""))
+                "app \(quoted(request.parameter)) not found" + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""))
         }
         return app
     }
@@ -84,7 +92,7 @@ extension API {
         let isTrial = try isTrial(request)
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         guard NodeName.isValid(request.parameter) else {
-            throw Problem.invalid("app", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(request.parameter))")
+            throw Problem.invalid("app", "\(nameRule), got \(quoted(request.parameter))")
         }
         let draft = try AppParser.parse(request.body, name: request.parameter, now: clock())
         return try answer(await service.declare(draft, isTrial: isTrial), isTrial: isTrial)
@@ -111,12 +119,12 @@ extension API {
         case .tooOld(let node):
             throw Problem(
                 .olderMember,
-                "\(node) runs a version that does not know apps: upgrade the nodes first; nothing was changed")
+                "\(node) runs an older version that does not support apps; upgrade it first; nothing was changed")
         case .refused(.tooManyApps):
             throw Problem(
                 .tooManyApps,
-                "there may be \(Limits.apps) apps, which take \(Limits.appsBytes) bytes together: delete one before you "
-                    + "declare another; nothing was changed")
+                "the cluster allows \(Limits.apps) apps with a total size of "
+                    + "\(Limits.appsBytes) bytes; delete an app first; nothing was changed")
         case .refused(let refusal): throw Problem.refused(refusal)
         case .unavailable(let reason): throw Problem.unchanged(reason)
         case .unconfirmed(let reason): throw Problem.perhapsChanged(reason)
@@ -148,9 +156,12 @@ extension Schemas {
         "properties": [
             "types": named(
                 typeDefaults,
-                "By name: what a task of the type has if its submission leaves it open. That goes before its queue."),
-            "queues": named(reference("QueueChange"), "By name, as in PATCH /api/queues/{queue}."),
-            "schedules": named(reference("ScheduleDraft"), "By name, as in PUT /api/schedules/{schedule}."),
+                "Defaults for submitted tasks, keyed by task type. They take precedence over the queue's defaults."),
+            "queues": named(
+                reference("QueueChange"), "Queue settings keyed by name, with the fields of PATCH /api/queues/{queue}."),
+            "schedules": named(
+                reference("ScheduleDraft"), "Schedules keyed by name, with the fields of PUT /api/schedules/{schedule}."
+            ),
         ],
     ]
 
@@ -163,9 +174,10 @@ extension Schemas {
     private static func parts(_ description: String) -> JSONValue { described(array(string), description) }
 
     static let appReport = object([
-        "name": string, "dry_run": described(boolean, "Nothing was changed."),
-        "added": parts("As types/resize, queues/images or schedules/nightly."), "changed": array(string),
-        "removed": parts("What it has said before, and does not say any more."), "kept": array(string),
-        "overridden": parts("Of these what was set by hand or by another app, which goes before."),
+        "name": string, "dry_run": described(boolean, "True if the changes were only reported, not applied."),
+        "added": parts("New entries, such as types/resize, queues/images or schedules/nightly."),
+        "changed": array(string),
+        "removed": parts("Entries that the app no longer declares."), "kept": array(string),
+        "overridden": parts("Entries that are overridden by a manual setting or by another app."),
     ])
 }

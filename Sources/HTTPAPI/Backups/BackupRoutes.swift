@@ -11,15 +11,17 @@ extension Route {
             operation: Operation(
                 id: "export",
                 summary:
-                    "One page of a backup: settings, then idempotency keys, then tasks and workflows. The pages, one after the other, "
-                    + "are the file.",
+                    "Export one page of a backup: settings, then idempotency keys, then "
+                    + "tasks and workflows. Concatenate the pages to form the backup file.",
                 parameters: [
-                    .query("after", ["type": "string"], "after of the last line of the page before."),
-                    .flag("only_settings", "The first page is the last."),
+                    .query("after", ["type": "string"], "The `after` value from the last line of the previous page."),
+                    .flag("only_settings", "Export only the settings, in a single page."),
                 ],
                 answers: [
                     .init(
-                        status: 200, description: "Lines of JSON. The kind of the last one is more, or end.",
+                        status: 200,
+                        description:
+                            "One JSON object per line. The last line's `kind` is `more` if another page follows, or `end`.",
                         schema: nil, mediaType: API.linesType)
                 ],
                 problems: [.invalidInput, .olderMember, .unavailable]),
@@ -29,15 +31,14 @@ extension Route {
             operation: Operation(
                 id: "import",
                 summary:
-                    "Takes in whole lines of a backup, which have to come in their order. Known tasks are passed over, so a request "
-                    + "may be sent again.",
+                    "Import complete lines of a backup, in their original order. Existing tasks are skipped, so a request is safe to repeat.",
                 parameters: [
-                    .flag("paused", "Pauses the queues of these lines first."),
-                    .flag("keep_settings", "Passes over the lines of settings."),
-                    .flag("foreign", "Also takes in tasks of this cluster that it has forgotten long ago."),
+                    .flag("paused", "Pause the affected queues before importing."),
+                    .flag("keep_settings", "Keep the cluster's current settings, and skip those in the backup."),
+                    .flag("foreign", "Also import tasks that came from this cluster and have since been deleted."),
                 ],
                 body: "BackupLine", isBodyOptional: true, takesLines: true,
-                answers: [.init(status: 200, description: "What was taken in.", schema: "Restored")],
+                answers: [.init(status: 200, description: "A summary of the import.", schema: "Restored")],
                 problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .unavailable]),
             handler: { try await $0.restore($1) }),
     ]
@@ -59,7 +60,7 @@ extension API {
         // A loop in a shell begins with an empty one.
         let after = query["after"].flatMap { $0.isEmpty ? nil : $0 }
         guard after == nil || !onlySettings else {
-            throw Problem.invalid("?after", "cannot be given with only_settings, which makes one page")
+            throw Problem.invalid("?after", "cannot be combined with only_settings, which returns a single page")
         }
         do throws(BackupFailure) {
             let page = try await service.export(after: after, onlySettings: onlySettings)
@@ -115,31 +116,36 @@ extension Problem {
         switch failure {
         case .invalid(let place, let reason): self = .invalid(place, reason)
         case .tooOld(let node):
-            self.init(.olderMember, "\(node) runs a version that does not know backups: upgrade the nodes first")
+            self.init(.olderMember, "\(node) runs an older version that does not support backups; upgrade it first")
         case .refused(.tooManySchedules), .refused(.schedulesTooLarge):
-            self.init(.tooManySchedules, "there is no room for the schedules of the backup: delete others")
+            self.init(
+                .tooManySchedules,
+                "the backup's schedules would exceed the cluster's limit; delete other schedules first")
         case .refused(.tooManyApps):
-            self.init(.tooManyApps, "there is no room for the apps of the backup: delete others")
+            self.init(.tooManyApps, "the backup's apps would exceed the cluster's limit; delete other apps first")
         case .refused(let refusal): self = .refused(refusal)
         case .full(let reason):
-            self.init(.full, "\(reason); send the same lines again when there is", headers: [.retryAfter: "5"])
-        case .unavailable(let reason): self = .unavailable("\(reason); send the same request again, to any node")
+            self.init(
+                .full, "\(reason); send the same lines again when capacity is available", headers: [.retryAfter: "5"])
+        case .unavailable(let reason): self = .unavailable("\(reason); send the same request again to any node")
         }
     }
 }
 
 extension Schemas {
     static let ofBackups: [String: JSONValue] = [
-        "BackupLine": ["type": "object", "description": "A line as GET /api/export writes it."],
+        "BackupLine": ["type": "object", "description": "One line of the output of GET /api/export."],
         "Restored": object([
-            "settings": described(count, "Those that have changed something."), "keys": count, "tasks": count,
-            "workflows": count, "known": described(count, "Tasks and workflows that were passed over."),
-            "failed": described(count, "Of tasks: those that were open, and must not run."),
-            "paused": described(array(string), "The queues of these lines, if they were to be paused."),
+            "settings": described(count, "The number of settings that changed."), "keys": count, "tasks": count,
+            "workflows": count,
+            "known": described(count, "Tasks and workflows that were skipped because the cluster already knows them."),
+            "failed": described(
+                count, "Unfinished tasks that were imported as failed because they must not run again."),
+            "paused": described(array(string), "The queues that were paused because `paused` was set."),
             "changed": described(array(string), "The kind and name of each changed setting."),
             "still_paused": described(
-                array(string), "Queues that stay paused, although these lines do not pause them."),
-            "backup_schedules": described(array(string), "The schedules of these lines that make backups."),
+                array(string), "Queues that remain paused even though the backup does not pause them."),
+            "backup_schedules": described(array(string), "Imported schedules that create backups."),
         ]),
     ]
 }

@@ -10,43 +10,54 @@ extension Route {
         Route(
             method: .get, path: "/api/workers", aliases: ["/workers"], scope: .watch,
             operation: Operation(
-                id: "listWorkers", summary: "Every slot of every node, and what it runs.",
-                answers: [.init(status: 200, description: "The slots.", schema: "Workers")]),
+                id: "listWorkers", summary: "List workers and node slots, with the tasks that they are running.",
+                answers: [.init(status: 200, description: "The workers and slots.", schema: "Workers")]),
             handler: { try await $0.workers($1) }),
         Route(
             method: .get, path: "/api/cluster", scope: .watch,
             operation: Operation(
-                id: "getCluster", summary: "The cluster as this node sees it.",
-                answers: [.init(status: 200, description: "Members, ledgers, takeovers, losses.", schema: "Cluster")]),
+                id: "getCluster", summary: "Get the cluster's status as seen by this node.",
+                answers: [
+                    .init(
+                        status: 200, description: "Health, members, replication, failovers and data loss.",
+                        schema: "Cluster")
+                ]),
             handler: { try await $0.cluster($1) }),
         Route(
             method: .get, path: "/api/cluster/recovery", scope: .watch,
             operation: Operation(
                 id: "getRecovery",
-                summary: "What is missing of the cluster, and what it would cost to go on without it. Changes nothing.",
-                answers: [.init(status: 200, description: "What is missing.", schema: "Recovery")],
+                summary: "Preview a forced recovery: list the missing nodes and the data that would be lost.",
+                answers: [.init(status: 200, description: "The recovery preview.", schema: "Recovery")],
                 problems: [.unavailable]),
             handler: { try await $0.recovery($1) }),
         Route(
             method: .post, path: "/api/cluster/recover", scope: .admin,
             operation: Operation(
                 id: "recoverCluster",
-                summary: "Goes on without the voters and copies that are missing: they will not come back.",
+                summary:
+                    "Force recovery without the missing voters and replicas. Use this only if they are permanently lost.",
                 parameters: [.giveUp],
-                answers: [.init(status: 200, description: "It goes on; what was given up.", schema: "Recovery")],
+                answers: [
+                    .init(
+                        status: 200,
+                        description: "The cluster has recovered. The response lists the data that was lost.",
+                        schema: "Recovery")
+                ],
                 problems: [.notNeeded, .invalidInput, .unavailable]),
             handler: { try await $0.recover($1) }),
         Route(
             method: .post, path: "/api/cluster/drain", scope: .admin,
             operation: Operation(
-                id: "drainNode", summary: "This node takes no new work, and finishes or hands over what it has.",
-                answers: [.init(status: 202, description: "It has begun.", schema: "Status")]),
+                id: "drainNode",
+                summary: "Drain this node. It stops taking new work, and finishes or hands over its tasks.",
+                answers: [.init(status: 202, description: "Draining has started.", schema: "Status")]),
             handler: { try await $0.drain($1) }),
         Route(
             method: .post, path: "/api/cluster/leave", scope: .admin,
             operation: Operation(
-                id: "leaveCluster", summary: "Drains this node, then ends its process.",
-                answers: [.init(status: 202, description: "It has begun.", schema: "Status")]),
+                id: "leaveCluster", summary: "Drain this node, then stop its process.",
+                answers: [.init(status: 202, description: "Draining has started.", schema: "Status")]),
             handler: { try await $0.leave($1) }),
     ]
 
@@ -54,20 +65,22 @@ extension Route {
         Route(
             method: .get, path: "/health", aliases: ["/api/health"], scope: .watch,
             operation: Operation(
-                id: "health", summary: "How this node is, for people; probes ask /livez and /readyz.",
-                answers: [.init(status: 200, description: "How it is.", schema: "Health")]),
+                id: "health", summary: "Get a health summary for this node. For probes, use /livez and /readyz.",
+                answers: [.init(status: 200, description: "The health summary.", schema: "Health")]),
             handler: { try await $0.health($1) }),
         Route(
             method: .get, path: "/livez", scope: .none,
             operation: Operation(
-                id: "live", summary: "Whether the node makes progress; asks nothing else.",
-                answers: [.init(status: 200, description: "It does.", schema: "Status")], problems: [.unavailable]),
+                id: "live", summary: "Liveness probe. Check that the node's event loop is responsive.",
+                answers: [.init(status: 200, description: "The node is live.", schema: "Status")],
+                problems: [.unavailable]),
             handler: { try await $0.live($1) }),
         Route(
             method: .get, path: "/readyz", scope: .none,
             operation: Operation(
-                id: "ready", summary: "Whether the node takes submissions.",
-                answers: [.init(status: 200, description: "It does.", schema: "Status")], problems: [.unavailable]),
+                id: "ready", summary: "Readiness probe. Check that the node accepts submissions.",
+                answers: [.init(status: 200, description: "The node is ready.", schema: "Status")],
+                problems: [.unavailable]),
             handler: { try await $0.ready($1) }),
     ]
 }
@@ -75,7 +88,7 @@ extension Route {
 extension Operation.Parameter {
     fileprivate static let giveUp = Self(
         name: "give_up", place: "query", schema: ["type": "boolean"],
-        description: "Also while a majority is there: gives up the ledgers of which no copy is.")
+        description: "Recover even if a quorum is reachable, by abandoning the task ledgers that have no live replica.")
 }
 
 extension API {
@@ -94,7 +107,8 @@ extension API {
     /// `GET /api/cluster/recovery`
     func recovery(_ request: APIRequest) async throws -> Response {
         guard let report = await service.recovery() else {
-            throw Problem.unavailable("\(service.nodeName) knows of no cluster yet: there is nothing to go on from")
+            throw Problem.unavailable(
+                "\(service.nodeName) has not joined a cluster yet, so there is nothing to recover")
         }
         return json(RecoveryDocument(report), reserving: 4096)
     }
@@ -133,7 +147,9 @@ extension API {
 
     /// `GET /livez`
     func live(_ request: APIRequest) async throws -> Response {
-        guard await service.isLive() else { throw Problem.unavailable("the node's loop has not turned for a second") }
+        guard await service.isLive() else {
+            throw Problem.unavailable("the node's event loop has been unresponsive for 1s")
+        }
         return json(StatusDocument(status: "live", node: service.nodeName.rawValue))
     }
 

@@ -17,23 +17,27 @@ extension Schemas {
                         "queue": nullable(string), "owner": nullable(string), "since": nullable(time),
                     ])),
             ])),
-        "workers": described(array(worker), "Programs of users that ask for tasks, or did in the last 10 minutes."),
+        "workers": described(array(worker), "Worker processes that requested tasks in the last 10 minutes."),
     ])
 
     private static let worker = object([
         "name": string,
         "state": described(
             words(["alive", "stopping", "silent"]),
-            "stopping: it finishes what it has; silent: nobody has heard of it for 5 seconds."),
+            "`stopping`: the worker is finishing its current tasks. `silent`: it has sent no request for 5 seconds."),
         "host": nullable(string), "pid": nullable(count), "app": nullable(string), "library": nullable(string),
-        "task_types": array(string), "queues": described(array(string), "None: all."),
-        "slots": described(nullable(count), "Tasks that it runs at a time."), "busy": count,
-        "stuck": described(count, "Slots whose handlers go on though their attempts are over."),
-        "shared_name": described(boolean, "Several processes ask under its name, and lose their tasks to each other."),
+        "task_types": array(string),
+        "queues": described(array(string), "The queues that the worker serves. Empty means all."),
+        "slots": described(nullable(count), "The number of tasks that the worker can run concurrently."), "busy": count,
+        "stuck": described(count, "Slots whose handlers are still running after their attempts ended."),
+        "shared_name": described(
+            boolean, "True if several processes use this worker name, which makes them lose their leases to each other."
+        ),
         "running": described(
             array(object(["task_id": uuid, "task_type": string, "since": time])),
-            "What it has had for longest, 10 tasks at most."),
-        "node": described(nullable(string), "Where it asked last."), "last_heard_age_seconds": nullable(number),
+            "The worker's 10 longest-running tasks."),
+        "node": described(nullable(string), "The node that received the worker's last request."),
+        "last_heard_age_seconds": nullable(number),
     ])
 
     private static let cluster = object([
@@ -50,12 +54,15 @@ extension Schemas {
         "takeovers": array(
             object([
                 "ledger": count, "term": count, "from": string, "to": string, "at": time, "recovered": count,
-                "last_heard": described(nullable(time), "When the new primary last heard of the old one."),
+                "last_heard": described(nullable(time), "When the new primary last heard from the old one."),
                 "decided_at": described(
-                    nullable(time), "When it knew that the old one is gone; null: the view told it."),
-                "was_running": described(nullable(count), "Attempts that were cut off: those tasks begin again."),
-                "first_start": described(nullable(time), "When the first task began; null: none has."),
-                "left": described(nullable(count), "Open tasks that the new primary still has of the ledger."),
+                    nullable(time),
+                    "When the new primary detected the failure. Null if it learned of it from a membership change."),
+                "was_running": described(
+                    nullable(count), "Attempts that the failover interrupted. Their tasks run again."),
+                "first_start": described(
+                    nullable(time), "When the first task started after the failover. Null if none has."),
+                "left": described(nullable(count), "Tasks taken over in the failover that are still unfinished."),
             ])),
         "recovered": count, "lost": nullable(count),
         "dead_letters": letters,
@@ -63,18 +70,20 @@ extension Schemas {
             object([
                 "count": count, "bytes": count,
                 "cut": described(
-                    count, "Given up before their result_ttl for the bounds, since the nodes' processes began."),
-            ]), "Ended tasks that the ledgers keep, but for dead letters."),
-        "queued_bytes": described(count, "About what open tasks take, and outcomes that the registry lacks."),
+                    count,
+                    "Results evicted before their `result_ttl` because of capacity limits, since the nodes started."),
+            ]), "Finished tasks stored on the nodes, excluding dead letters."),
+        "queued_bytes": described(
+            count, "Approximate size of unfinished tasks and of results not yet written to Redis."),
         "losses": array(object(["ledger": count, "primary": string, "view": count, "tasks": nullable(count)])),
         "warnings": array(string),
-        "tasks": described(nullable(taskSums), "Null: a node is of an earlier version."),
-        "notices": described(array(string), "What is to be known, though it does not count against `status`."),
+        "tasks": described(nullable(taskSums), "Task counts. Null if a node runs an older version."),
+        "notices": described(array(string), "Informational messages that do not affect `status`."),
     ])
 
     static let letters = object([
-        "count": count, "bytes": count, "oldest": described(nullable(time), "When the oldest one failed."),
-        "dropped": described(count, "Given up for the bounds, since the nodes' processes began."),
+        "count": count, "bytes": count, "oldest": described(nullable(time), "When the oldest dead letter failed."),
+        "dropped": described(count, "Dead letters evicted because of capacity limits, since the nodes started."),
     ])
 
     private static let member = object([
@@ -90,12 +99,13 @@ extension Schemas {
         "registry": object(["connected": nullable(boolean), "unwritten_results": nullable(count)]),
         "disk": nullable(
             object([
-                "journal_bytes": count, "full": described(boolean, "It takes no new tasks."),
-                "sync": described(string, "always, interval:100ms or never."),
+                "journal_bytes": count, "full": described(boolean, "True if the disk is too full to accept new tasks."),
+                "sync": described(string, "The fsync policy, such as always, interval:100ms or never."),
                 "last_sync_age_seconds": nullable(number), "worst_sync_seconds": number,
-                "result_bytes": described(nullable(count), "Of the large results that it keeps."),
-                "result_limit_bytes": described(nullable(count), "What these may take on its disk now."),
-                "work_bytes": described(nullable(count), "Files that tasks have left in its work folder."),
+                "result_bytes": described(nullable(count), "Bytes of large results stored on this node."),
+                "result_limit_bytes": described(nullable(count), "The current disk space limit for large results."),
+                "work_bytes": described(
+                    nullable(count), "Bytes of files that tasks have left in the node's work directory."),
             ])),
         "turns": described(
             nullable(
@@ -103,29 +113,37 @@ extension Schemas {
                     "usual_seconds": number, "longest_seconds": number, "usual_work_seconds": number,
                     "longest_work_seconds": number,
                 ])),
-            "How long the turns of its loop have taken since its process began, 99.9 % of them and the longest; and how "
-                + "long they have worked, since the rest is waiting for a processor."),
-        "may_start": described(nullable(boolean), "Whether it may start tasks: a majority has just let it."),
+            "Event loop iteration times since the node started: p99.9 (`usual`) and maximum "
+                + "(`longest`). The `work` fields exclude time spent waiting for a CPU core."),
+        "may_start": described(
+            nullable(boolean), "Whether the node currently has the quorum's permission to start tasks."),
         "reaches_majority": nullable(boolean),
-        "unready": described(nullable(string), "Why it takes no submissions; null if it does, or did not answer."),
+        "unready": described(
+            nullable(string), "Why the node rejects submissions. Null if it accepts them or did not respond."),
     ])
 
     private static let recoveryLedger = object([
         "id": count, "founder": string, "primary": string,
-        "replicas": described(array(string), "Everybody whose copy counts."),
-        "living": described(array(string), "Of those, who is there with that copy."),
+        "replicas": described(array(string), "All nodes that hold an up-to-date replica."),
+        "living": described(array(string), "The nodes in `replicas` that are reachable and still have their data."),
     ])
 
     private static let recovery = object([
-        "needed": described(boolean, "False: a majority is there, and recovering is refused."), "answered_by": string,
+        "needed": described(
+            boolean, "False if a quorum is reachable. Recovery is then rejected unless `give_up` is set."),
+        "answered_by": string,
         "view": count, "voters": count, "majority": count,
         "missing_voters": array(
             object([
-                "name": string, "other_disk": described(boolean, "The node is there, but not the disk that voted."),
+                "name": string,
+                "other_disk": described(
+                    boolean, "True if the node is reachable but has a different data directory than before."),
             ])),
-        "lost_ledgers": described(array(recoveryLedger), "No copy that counts is there: given up."),
+        "lost_ledgers": described(
+            array(recoveryLedger), "Task ledgers with no up-to-date replica available. Recovery abandons their tasks."),
         "kept_ledgers": array(recoveryLedger),
-        "forced_view": described(nullable(count), "The view that was forced; null: none was."),
+        "forced_view": described(
+            nullable(count), "The number of the membership view that recovery installed. Null if none was installed."),
     ])
 
     private static let health = object([

@@ -11,22 +11,26 @@ extension Route {
         Route(
             method: .get, path: "/api/cluster/key", scope: .watch,
             operation: Operation(
-                id: "clusterKey", summary: "Which members have which cluster keys, and what is to be done next.",
-                answers: [.init(status: 200, description: "The ids of the keys.", schema: "ClusterKey")],
+                id: "clusterKey", summary: "List the cluster keys that each node has, with the recommended next step.",
+                answers: [
+                    .init(
+                        status: 200, description: "The key IDs. The keys themselves are never returned.",
+                        schema: "ClusterKey")
+                ],
                 problems: [.unavailable]),
             handler: { api, request in api.json(KeyDocument(try await api.keyReport(request))) }),
         Route(
             method: .post, path: "/api/cluster/key/require", scope: .admin,
             operation: Operation(
-                id: "requireClusterKey", summary: "Nodes without the cluster key are refused from now on.",
-                answers: [.init(status: 200, description: "It holds at all nodes.", schema: "ClusterKey")],
+                id: "requireClusterKey", summary: "Reject nodes that do not have the cluster key.",
+                answers: [.init(status: 200, description: "All nodes now require the key.", schema: "ClusterKey")],
                 problems: [.wrongState, .unavailable]),
             handler: { try await $0.requireKey(true, $1) }),
         Route(
             method: .post, path: "/api/cluster/key/relax", scope: .admin,
             operation: Operation(
-                id: "relaxClusterKey", summary: "Nodes without the cluster key are let in again.",
-                answers: [.init(status: 200, description: "It holds at all nodes.", schema: "ClusterKey")],
+                id: "relaxClusterKey", summary: "Accept nodes without the cluster key again.",
+                answers: [.init(status: 200, description: "The key is no longer required.", schema: "ClusterKey")],
                 problems: [.unavailable]),
             handler: { try await $0.requireKey(false, $1) }),
     ]
@@ -37,7 +41,7 @@ extension API {
         _ = try request.query([])
         guard let report = await service.keyReport() else {
             throw Problem.unavailable(
-                await service.unreadiness() ?? "\(service.nodeName) is a member of no cluster yet")
+                await service.unreadiness() ?? "\(service.nodeName) has not joined a cluster yet")
         }
         return report
     }
@@ -46,13 +50,13 @@ extension API {
         var report = try await keyReport(request)
         if isRequired, !report.isRequired, let obstacle = report.obstacle {
             throw Problem(
-                .wrongState, "\(obstacle); nothing was changed", title: "The cluster key cannot be required yet")
+                .wrongState, "\(obstacle); nothing was changed", title: "Cluster key cannot be required yet")
         }
         // Members that know no keys could not read the change, and a cluster with such members requires none.
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
             report.isRequired = try await changeSettings(.seal(isRequired)).isSealed
         } else if await service.currentSettings()?.isSealed != false {
-            throw Problem.unchanged("\(service.nodeName) does not know which settings hold now")
+            throw Problem.unchanged("\(service.nodeName) could not confirm the current cluster settings")
         }
         return json(KeyDocument(report))
     }
@@ -61,15 +65,16 @@ extension API {
 extension Schemas {
     static let ofClusterKey: [String: JSONValue] = [
         "ClusterKey": object([
-            "required": described(boolean, "Whether nodes without a key are refused."),
+            "required": described(boolean, "Whether nodes without the cluster key are rejected."),
             "members": array(
                 object([
                     "name": string,
                     "keys": described(
-                        nullable(array(string)), "Null: it does not answer, or its version knows no keys."),
+                        nullable(array(string)),
+                        "The node's key IDs. Null if it did not respond or its version does not support cluster keys."),
                 ])),
-            "common": described(array(string), "The keys that every member has."),
-            "advice": described(string, "What an operator does next."),
+            "common": described(array(string), "IDs of the keys that every node has."),
+            "advice": described(string, "The recommended next step."),
         ])
     ]
 }

@@ -13,7 +13,7 @@ enum LogLevelParser {
         } catch {
             throw Problem.malformed(error)
         }
-        if level == nil, reader.errors.isEmpty { reader.report("/level", "is missing") }
+        if level == nil, reader.errors.isEmpty { reader.report("/level", "is required") }
         guard let level, reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "log level") }
         return (level, time.map { .milliseconds(Int64($0)) })
     }

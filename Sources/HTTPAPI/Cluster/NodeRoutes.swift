@@ -11,26 +11,27 @@ extension Route {
         Route(
             method: .post, path: "/api/nodes/{node}/drain", scope: .admin,
             operation: Operation(
-                id: "drainNamedNode", summary: "A node takes no new work, and finishes or hands over what it has.",
+                id: "drainNamedNode",
+                summary: "Drain a node. It stops taking new work, and finishes or hands over its tasks.",
                 parameters: [.node],
-                answers: [.init(status: 202, description: "It has begun.", schema: "Status")],
+                answers: [.init(status: 202, description: "Draining has started.", schema: "Status")],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.retire($1, leave: false) }),
         Route(
             method: .post, path: "/api/nodes/{node}/leave", scope: .admin,
             operation: Operation(
                 id: "removeNamedNode",
-                summary: "Drains a node, then ends its process; of one that is dead: it will not come back.",
+                summary: "Drain a node, then stop its process. A dead node is removed from the cluster permanently.",
                 parameters: [.node],
-                answers: [.init(status: 202, description: "It has begun.", schema: "Status")],
+                answers: [.init(status: 202, description: "Removal has started.", schema: "Status")],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.retire($1, leave: true) }),
         Route(
             method: .put, path: "/api/nodes/{node}/log-level", scope: .admin,
             operation: Operation(
-                id: "setLogLevel", summary: "Changes what a node logs, while it runs.", parameters: [.node],
+                id: "setLogLevel", summary: "Change a node's log level without a restart.", parameters: [.node],
                 body: "LogLevel",
-                answers: [.init(status: 200, description: "It holds.", schema: "SetLogLevel")],
+                answers: [.init(status: 200, description: "The log level was changed.", schema: "SetLogLevel")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .notPossible,
                     .unavailable,
@@ -41,7 +42,7 @@ extension Route {
 
 extension Operation.Parameter {
     fileprivate static let node = Self(
-        name: "node", place: "path", schema: ["type": "string"], description: "The name of a member.")
+        name: "node", place: "path", schema: ["type": "string"], description: "The node name.")
 }
 
 extension API {
@@ -66,7 +67,7 @@ extension API {
         guard let name = NodeName(request.parameter) else {
             throw Problem(
                 .notFound,
-                "\(quoted(request.parameter)) is no name of a node: those match [a-z0-9][a-z0-9._-]{0,62}")
+                "\(quoted(request.parameter)) is not a valid node name; a name \(nameRule)")
         }
         return name
     }
@@ -76,16 +77,16 @@ extension API {
         case .done: break
         case .unknownNode(let members):
             let nearest = nearestName(to: name.rawValue, among: members.map(\.rawValue)).map {
-                ", did you mean \"\($0)\"?"
+                "; did you mean \"\($0)\"?"
             }
             throw Problem(
                 .notFound,
-                "no member is called \(quoted(name.rawValue))"
-                    + (nearest ?? "; there are \(members.map(\.rawValue).joined(separator: ", "))"))
+                "node \(quoted(name.rawValue)) is not a member of this cluster"
+                    + (nearest ?? "; the members are \(members.map(\.rawValue).joined(separator: ", "))"))
         case .unavailable(let reason):
-            throw Problem.unavailable("\(reason): ask again, which does no harm if it was done")
+            throw Problem.unavailable("\(reason); it is safe to repeat the request")
         case .impossible:
-            throw Problem(.notPossible, "\(name) is part of a program, which decides by itself what is logged")
+            throw Problem(.notPossible, "\(name) is embedded in an application, which controls its log level")
         }
     }
 }
@@ -100,12 +101,14 @@ extension Schemas {
         "properties": [
             "level": level,
             "for": seconds(
-                "Afterwards the level that held before holds again; null: until the next change.",
+                "Restore the previous level after this many seconds. If null, the level stays until the next change.",
                 upTo: Limits.logSeconds),
         ],
     ]
 
     static let setLogLevel = object([
-        "node": string, "level": level, "for": described(nullable(number), "Seconds; null: until the next change."),
+        "node": string, "level": level,
+        "for": described(
+            nullable(number), "Seconds until the previous level is restored. Null if the change does not expire."),
     ])
 }

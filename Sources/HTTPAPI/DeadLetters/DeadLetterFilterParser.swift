@@ -32,7 +32,7 @@ struct DeadLetterFilterParser {
         _ reader: inout FieldReader, into sweep: inout DeadLetterChange, _ ids: inout [TaskID]?
     ) throws(JSONError) {
         let names = ["ids"] + filters + ["all"]
-        guard try reader.next(isObjectNamed: "an object with some of \(names.joined(separator: ", "))") else { return }
+        guard try reader.next(isObjectNamed: "an object with any of \(names.joined(separator: ", "))") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: names)
         var isAll = false
@@ -41,24 +41,24 @@ struct DeadLetterFilterParser {
             case "ids": ids = try reader.taskIDs(place)
             case "all":
                 isAll = try reader.bool(place) ?? true
-                if !isAll { reader.report(place, "must be true, or be left out") }
+                if !isAll { reader.report(place, "must be true or omitted") }
             case "queue":
                 sweep.queue = try reader.string(place)
                 if let queue = sweep.queue, !NodeName.isValid(queue) {
-                    reader.report(place, "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(queue))")
+                    reader.report(place, "\(nameRule), got \(quoted(queue))")
                 }
             case "task_type":
                 sweep.taskType = try reader.string(place)
                 if let type = sweep.taskType, !(1...Limits.nameBytes).contains(type.utf8.count) {
-                    reader.report(place, "must be 1...\(Limits.nameBytes) bytes, got \(quoted(type))")
+                    reader.report(place, "must be 1 to \(Limits.nameBytes) bytes long, got \(quoted(type))")
                 }
             case "group":
                 // Not null: answers have that where there is no group, and all dead letters would be meant.
-                guard let text = try reader.string(place, "the id of a group of errors", orNull: false) else { break }
+                guard let text = try reader.string(place, "an error group ID", orNull: false) else { break }
                 sweep.group = ErrorGroupID(text)
                 if sweep.group == nil {
                     reader.report(
-                        place, "must be the id of a group of errors (8 hexadecimal digits), got \(quoted(text))")
+                        place, "must be an error group ID (8 hexadecimal digits), got \(quoted(text))")
                 }
             case "age":
                 let age = try reader.seconds(place, upTo: Limits.horizonSeconds)
@@ -71,9 +71,9 @@ struct DeadLetterFilterParser {
             }
         }
         let isFiltered = sweep != DeadLetterChange(isPurge: sweep.isPurge)
-        if isAll, ids != nil || isFiltered { reader.report("/all", "cannot be given together with a choice") }
+        if isAll, ids != nil || isFiltered { reader.report("/all", "cannot be combined with \"ids\" or a filter") }
         if ids != nil, isFiltered {
-            reader.report("/ids", "cannot be given together with \(filters.joined(separator: ", "))")
+            reader.report("/ids", "cannot be combined with \(filters.joined(separator: ", "))")
         }
     }
 }
@@ -82,7 +82,7 @@ extension FieldReader {
     /// Up to a page of them, each once.
     fileprivate mutating func taskIDs(_ pointer: String) throws(JSONError) -> [TaskID]? {
         // Not even null: without ids all dead letters would be meant.
-        guard try next(is: .array, pointer, "an array of task ids", orNull: false) else { return nil }
+        guard try next(is: .array, pointer, "an array of task IDs", orNull: false) else { return nil }
         try parser.beginArray()
         var ids: [TaskID] = []
         var isFirst = true
@@ -91,14 +91,14 @@ extension FieldReader {
             defer { position += 1 }
             guard position < Limits.pageTasks else {
                 try parser.skipValue()
-                if position == Limits.pageTasks { report(pointer, "must name at most \(Limits.pageTasks) tasks") }
+                if position == Limits.pageTasks { report(pointer, "must list at most \(Limits.pageTasks) tasks") }
                 continue
             }
-            guard let text = try string("\(pointer)/\(position)", "the id of a task", orNull: false) else { continue }
+            guard let text = try string("\(pointer)/\(position)", "a task ID", orNull: false) else { continue }
             if let id = TaskID(text) {
                 if !ids.contains(id) { ids.append(id) }
             } else {
-                report("\(pointer)/\(position)", "must be the id of a task (a UUID), got \(quoted(text))")
+                report("\(pointer)/\(position)", "must be a task ID (a UUID), got \(quoted(text))")
             }
         }
         return ids

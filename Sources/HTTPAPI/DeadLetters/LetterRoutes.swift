@@ -11,56 +11,60 @@ extension Route {
         Route(
             method: .get, path: "/api/dead-letters", scope: .read, patterns: .filter,
             operation: Operation(
-                id: "listDeadLetters", summary: "Tasks that have failed for good, newest first, without payload.",
+                id: "listDeadLetters",
+                summary: "List dead letters (permanently failed tasks), newest first, without payloads.",
                 parameters: letterFilters + Operation.Parameter.page(of: "Tasks"),
-                answers: [.init(status: 200, description: "A page.", schema: "TaskList")], problems: [.invalidInput]),
+                answers: [.init(status: 200, description: "A page of dead letters.", schema: "TaskList")],
+                problems: [.invalidInput]),
             handler: { try await $0.letters($1) }),
         Route(
             method: .get, path: "/api/dead-letters/groups", scope: .read, patterns: .filter,
             operation: Operation(
                 id: "groupDeadLetters",
                 summary:
-                    "Dead letters by what they have in common: the type of the error, and its message without what differs.",
+                    "Group dead letters by error type and message, ignoring variable parts such as numbers and IDs.",
                 parameters: letterFilters,
-                answers: [.init(status: 200, description: "The largest groups first.", schema: "LetterGroups")],
+                answers: [.init(status: 200, description: "The groups, largest first.", schema: "LetterGroups")],
                 problems: [.invalidInput]),
             handler: { try await $0.letterGroups($1) }),
-        sweep("retry", id: "retryDeadLetters", "Runs dead letters again: all that fit the filter.") {
+        sweep("retry", id: "retryDeadLetters", "Retry all dead letters that match a filter.") {
             try await $0.retryLetters($1)
         },
-        sweep("purge", id: "purgeDeadLetters", "Forgets dead letters: all that fit the filter.") {
+        sweep("purge", id: "purgeDeadLetters", "Delete all dead letters that match a filter.") {
             try await $0.purgeLetters($1)
         },
         Route(
             method: .get, path: "/api/dead-letters/{id}", scope: .read, patterns: .task,
             operation: Operation(
-                id: "getDeadLetter", summary: "One dead letter.", parameters: [.id],
+                id: "getDeadLetter", summary: "Get a dead letter.", parameters: [.id],
                 answers: [.init(status: 200, description: "The task.", schema: "Task")],
                 problems: [.notFound, .invalidInput, .unavailable]),
             handler: { try await $0.letter($1) }),
         Route(
             method: .post, path: "/api/dead-letters/{id}/retry", scope: .admin,
             operation: Operation(
-                id: "retryDeadLetter", summary: "Begins a new run of a dead letter.", parameters: [.id],
-                answers: [.init(status: 200, description: "The task: pending, in its new run.", schema: "Task")],
+                id: "retryDeadLetter", summary: "Retry a dead letter.", parameters: [.id],
+                answers: [.init(status: 200, description: "The task, pending in a new run.", schema: "Task")],
                 problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
             handler: { try await $0.retryLetter($1) }),
         Route(
             method: .post, path: "/api/dead-letters/{id}/purge", scope: .admin,
             operation: Operation(
-                id: "purgeDeadLetter", summary: "Forgets a dead letter.", parameters: [.id],
-                answers: [.init(status: 200, description: "It is gone.", schema: "Purged")],
+                id: "purgeDeadLetter", summary: "Delete a dead letter.", parameters: [.id],
+                answers: [.init(status: 200, description: "The dead letter was deleted.", schema: "Purged")],
                 problems: [.notFound, .wrongState, .invalidInput, .unavailable, .unconfirmed]),
             handler: { try await $0.purgeLetter($1) }),
     ]
 
     private static let letterFilters: [Operation.Parameter] = [
-        .query("queue", ["type": "string"], "Only those of this queue."),
-        .query("task_type", ["type": "string"], "Only those of this type."),
+        .query("queue", ["type": "string"], "Only dead letters in this queue."),
+        .query("task_type", ["type": "string"], "Only dead letters of this task type."),
         .query(
             "age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(Limits.horizonSeconds))],
-            "Only those that failed so many seconds ago, or earlier."),
-        .query("error", ["type": "string"], "The type of the error, a part of its message, or the message of a group."),
+            "Only dead letters that failed at least this many seconds ago."),
+        .query(
+            "error", ["type": "string"],
+            "Only dead letters with this error type, error message substring, or group message."),
         .group, .text,
     ]
 
@@ -72,7 +76,7 @@ extension Route {
             method: .post, path: "/api/dead-letters/\(verb)", scope: .admin,
             operation: Operation(
                 id: id, summary: summary, body: "LetterFilter", isBodyOptional: true,
-                answers: [.init(status: 200, description: "How many there were.", schema: "Sweep")],
+                answers: [.init(status: 200, description: "The number of affected dead letters.", schema: "Sweep")],
                 problems: [.malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput]),
             handler: handler)
     }
@@ -102,13 +106,13 @@ extension API {
         _ = try request.query([])
         let task = try await ask(about: id, gone: goneLetter(id)) { try await service.task(id, wait: nil).get() }
         guard task.status == .failed else {
-            throw Problem(.notFound, "task \(id) is \(task.status.name): it is no dead letter", id: id)
+            throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
         }
         return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
     }
 
     func goneLetter(_ id: TaskID) -> Problem {
-        Problem(.notFound, "task \(id) is no dead letter any more: no ledger keeps it", id: id)
+        Problem(.notFound, "task \(id) is no longer in the dead-letter queue", id: id)
     }
 
     /// `POST /api/dead-letters/{id}/retry`
@@ -117,7 +121,7 @@ extension API {
         _ = try request.query([])
         // What ended otherwise is no dead letter, though it could be run again.
         if case .found(let task) = await service.task(id, wait: nil), task.status.isFinal, task.status != .failed {
-            throw Problem(.wrongState, "task \(id) is \(task.status.name): it is no dead letter", id: id)
+            throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
         }
 
         return try await carryOut(.retry, for: id)
@@ -182,45 +186,58 @@ extension Schemas {
 
     static let letterFilter: JSONValue = [
         "type": "object", "additionalProperties": false,
-        "description": "Those of `ids`, or those that fit all the rest; nothing given, or `all`: all dead letters.",
+        "description":
+            "Selects dead letters by `ids`, or by filters that must all match. An empty object or `all` selects every dead letter.",
         "properties": [
             "ids": ["type": "array", "items": uuid, "maxItems": .integer(Int64(Limits.pageTasks))],
             "all": nullable(["type": "boolean", "const": true]),
             "queue": nullable(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"]),
             "task_type": nullable(["type": "string", "minLength": 1]),
-            "age": seconds("Failed so long ago, or earlier.", upTo: Limits.horizonSeconds),
-            "group": described(errorGroup, "The `id` of a group of /api/errors."),
+            "age": seconds(
+                "Only dead letters that failed at least this many seconds ago.", upTo: Limits.horizonSeconds),
+            "group": described(errorGroup, "The ID of an error group from /api/errors."),
             "error": described(
-                nullable(string), "The type of the error, a part of its message, or the message of a group."),
+                nullable(string), "Only dead letters with this error type, error message substring, or group message."),
         ],
     ]
 
     static let sweep = object([
         "action": words(["retried", "purged"]), "count": count,
-        "left": described(count, "Others that fit, for which there is no room now."),
-        "rejected": described(count, "Others that fit the filter, and that a request by id would reject with 409."),
+        "left": described(
+            count,
+            "Matching dead letters that were not processed because the cluster lacks capacity. Repeat the request later."
+        ),
+        "rejected": described(
+            count,
+            "Matching dead letters whose state does not allow the action. A request for one of them would return 409."),
         "missing": described(
             array(string),
-            "Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out. Ask again."
+            "Nodes that did not respond or whose tasks moved during the request. If not empty, repeat the request."
         ),
-        "id": described(nullable(retryID), "For /api/dead-letters/retries; null: of a purge, or of `ids`."),
-        "skipped": described(array(uuid), "Of `ids`: no dead letters, or not to be reached now."),
+        "id": described(
+            nullable(retryID),
+            "The retry ID, for GET /api/dead-letters/retries/{retry}. Null for a purge, or if the retry cannot be tracked."
+        ),
+        "skipped": described(
+            array(uuid), "Entries of `ids` that are not dead letters, cannot be changed, or are currently unreachable."),
     ])
 
     static let letterGroups = object([
         "groups": described(
             array(
                 object([
-                    "error": described(nullable(string), "The type of their errors; null: they are of many types."),
+                    "error": described(nullable(string), "The error type. Null if the group has several types."),
                     "message": described(
                         nullable(string),
-                        "With a * for each number, time, id and quotation; null: they differ. As `error` of a filter it chooses these."
-                    ), "count": count, "queues": described(array(string), "Up to \(Limits.namesOfGroup)."),
-                    "task_types": described(array(string), "Up to \(Limits.namesOfGroup)."),
-                    "newest": described(time, "When the last of them failed."), "oldest": time,
-                    "sample": described(uuid, "The newest of them."),
-                ])), "The \(Limits.toldGroups) largest, the largest first."),
-        "searched": described(count, "Dead letters that were looked at, whether or not they fit."),
+                        "The message, with * for each number, time, ID and quoted string. "
+                            + "Null if the messages differ. Pass it as `error` to select this group."
+                    ), "count": count,
+                    "queues": described(array(string), "Up to \(Limits.namesOfGroup) of the affected queues."),
+                    "task_types": described(array(string), "Up to \(Limits.namesOfGroup) of the affected task types."),
+                    "newest": described(time, "The time of the most recent failure."), "oldest": time,
+                    "sample": described(uuid, "The ID of the newest task in the group."),
+                ])), "The \(Limits.toldGroups) largest groups, largest first."),
+        "searched": described(count, "The number of dead letters examined, including those that did not match."),
         "missing": missing,
     ])
 }

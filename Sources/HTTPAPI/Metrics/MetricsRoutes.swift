@@ -10,22 +10,25 @@ extension Route {
         Route(
             method: .get, path: "/metrics", scope: .watch,
             operation: Operation(
-                id: "getMetrics", summary: "What this node tells of itself, for Prometheus.",
+                id: "getMetrics", summary: "Get this node's Prometheus metrics.",
                 answers: [
-                    .init(status: 200, description: "Its text format.", schema: nil, mediaType: "text/plain")
+                    .init(
+                        status: 200, description: "Metrics in the Prometheus text format.", schema: nil,
+                        mediaType: "text/plain")
                 ]),
             handler: { api, _ in await api.metrics() }),
         Route(
             method: .get, path: "/api/scaling", scope: .watch,
             operation: Operation(
-                id: "getScaling", summary: "How many slots and nodes the cluster's tasks want.",
+                id: "getScaling",
+                summary: "Get the number of slots and nodes that the current load requires, for autoscaling.",
                 parameters: [
                     .query(
                         "queue", ["type": "string"],
                         "Lists only this queue, with zeros if it has never been used. The totals still cover all queues."
                     )
                 ],
-                answers: [.init(status: 200, description: "By the last minute.", schema: "Scaling")],
+                answers: [.init(status: 200, description: "An estimate based on the last minute.", schema: "Scaling")],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.scaling($1) }),
     ]
@@ -43,14 +46,14 @@ extension API {
         // Clients of earlier releases may send any other parameter.
         let queue = try request.query(["queue"], andAnyAfter: "")["queue"]
         if let queue, !NodeName.isValid(queue) {
-            throw .invalid("?queue", "must be a queue name, 1 to 63 of a-z 0-9 . _ -, got \(quoted(queue))")
+            throw .invalid("?queue", "\(nameRule), got \(quoted(queue))")
         }
         let report = await service.scaling(at: clock())
         // Whoever scales by it would take nodes away from those that are too busy to answer.
         guard report.missing.isEmpty else {
             let names = report.missing.map(\.rawValue).joined(separator: ", ")
             throw .unavailable(
-                "\(names) did not answer, so nobody knows how much work there is: keep what you have, and ask again")
+                "cannot estimate the load because \(names) did not respond; keep the current scale and try again")
         }
         return json(ScalingDocument(report, only: queue))
     }
@@ -60,14 +63,17 @@ extension Schemas {
     static let ofMetrics: [String: JSONValue] = ["Scaling": scaling]
 
     static let scaling = object([
-        "slots": described(count, "Of the nodes that answer."), "slots_wanted": count, "nodes": count,
-        "nodes_wanted": described(count, "With as many slots each as now; at least 3, since each keeps tasks, too."),
+        "slots": described(count, "Total slots on the nodes that responded."), "slots_wanted": count, "nodes": count,
+        "nodes_wanted": described(
+            count,
+            "Nodes needed at the current number of slots per node. At least 3, because nodes also store replicas."),
         "queues": array(
             object([
-                "name": string, "arrival_rate": described(number, "Tasks a second."),
+                "name": string, "arrival_rate": described(number, "Tasks submitted per second."),
                 "run_seconds": described(
                     nullable(number),
-                    "Mean of the last minute; if none has ended, how long the oldest has been running."),
+                    "Mean run time over the last minute. If no task finished, how long the oldest task has been running."
+                ),
                 "ready": count, "running": count, "slots_wanted": number,
             ])),
         "missing": missing,

@@ -40,23 +40,27 @@ extension Operation.Parameter {
     static let idempotencyKey = Self(
         name: "Idempotency-Key", place: "header",
         schema: ["type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.keyBytes + 2))],
-        description: "The same as idempotency_key of the body.")
+        description: "An idempotency key. Equivalent to `idempotency_key` in the body.")
     static let traceParent = Self(
         name: "traceparent", place: "header", schema: ["type": "string"],
-        description: "The trace of W3C's Trace Context: kept in the metadata of the tasks, for their workers.")
+        description:
+            "A W3C Trace Context header. It is stored in the metadata of the submitted tasks, so that workers can continue the trace."
+    )
     static let declared = Self(
         name: "Apus-Declared", place: "header", schema: ["type": "string", "examples": ["resize, load"]],
         description:
-            "Types of tasks that are declared in code: they are taken before any worker has served them. A list of RFC 9651."
+            "Task types to accept even if no worker has served them yet, as a comma-separated list (RFC 9651)."
     )
     static let id = Self(
-        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The id of a task.")
+        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")
 
-    /// Those of a listing, whose `items` are named with a capital letter.
+    /// The pagination parameters of a list of `items`.
     static func page(of items: String) -> [Self] {
         [
-            .query("limit", ["type": "integer", "minimum": 1, "maximum": 1000, "default": 50], "\(items) of a page."),
-            .query("cursor", ["type": "string", "format": "uuid"], "next_cursor of the page before."),
+            .query(
+                "limit", ["type": "integer", "minimum": 1, "maximum": 1000, "default": 50],
+                "Maximum number of \(items.lowercased()) per page."),
+            .query("cursor", ["type": "string", "format": "uuid"], "The `next_cursor` of the previous page."),
         ]
     }
 

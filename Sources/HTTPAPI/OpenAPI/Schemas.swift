@@ -62,7 +62,7 @@ enum Schemas {
     static func seconds(_ description: String, upTo limit: Int) -> JSONValue {
         [
             "type": ["number", "null"], "minimum": 0, "maximum": .integer(Int64(limit)),
-            "description": .string("Seconds. " + description),
+            "description": .string(description),
         ]
     }
 
@@ -80,7 +80,7 @@ enum Schemas {
     }
 
     static let priority: JSONValue = [
-        "description": "1...10, 10 first.",
+        "description": "Priority from 1 (lowest) to 10 (highest), or a priority name.",
         "anyOf": [
             ["type": "integer", "minimum": 1, "maximum": 10], words(["low", "normal", "high", "critical"]),
             ["type": "null"],
@@ -91,19 +91,21 @@ enum Schemas {
         "type": ["string", "null"], "maxLength": .integer(Int64(Limits.urlBytes)),
         "pattern": "^[hH][tT][tT][pP][sS]?://",
         "description":
-            "Told of the end by a POST, at least once, signed as Standard Webhooks. Refused at a node without a secret.",
+            "Webhook URL that receives a POST when the task or workflow finishes. Delivery is at least once, signed per Standard Webhooks. Requires a webhook secret on the node.",
     ]
 
     // MARK: Out
 
     static let missing = described(
-        array(string), "Nodes that did not answer, or whose tasks were changing owners: some may not be in here.")
+        array(string),
+        "Nodes that did not respond or whose tasks were moving to another node. If not empty, the response may be incomplete."
+    )
 
     private static let problem = object(
         [
             "type": string, "title": string, "status": count, "detail": string,
             "errors": array(object(["pointer": string, "detail": string])), "id": uuid,
-            "offset": described(count, "Where malformed JSON stops being JSON, in bytes."),
+            "offset": described(count, "For malformed JSON, the byte offset of the syntax error."),
         ], optional: ["errors", "id", "offset"])
 }
 

@@ -24,8 +24,8 @@ struct FieldReader {
     mutating func reportUnknown(_ key: String, _ pointer: String, among names: @autoclosure () -> [String]) {
         report(
             pointer,
-            "unknown field \(quoted(key))"
-                + (nearestName(to: key, among: names()).map { ", did you mean \"\($0)\"?" } ?? ""))
+            "is not a known field"
+                + (nearestName(to: key, among: names()).map { "; did you mean \"\($0)\"?" } ?? ""))
     }
 
     /// The members of one object, as far as they were met.
@@ -49,7 +49,7 @@ struct FieldReader {
             let pointer = members.pointer + ApusHTTPAPI.pointer(to: name)
             if members.met.contains(name) {
                 try parser.skipValue()
-                report(pointer, "given twice")
+                report(pointer, "must not appear more than once")
             } else if members.names.contains(name) {
                 members.met.append(name)
                 return (name, pointer)
@@ -63,12 +63,13 @@ struct FieldReader {
 
     /// Whether a value of `kind` comes next. If not, skips it, and reports it unless it is null and may be.
     mutating func next(
-        is kind: JSONPullParser.Kind, _ pointer: String, _ expected: String? = nil, orNull: Bool = true
+        is kind: JSONPullParser.Kind, _ pointer: String, _ expected: @autoclosure () -> String? = nil,
+        orNull: Bool = true
     ) throws(JSONError) -> Bool {
         let found = try parser.peek()
         guard found != kind else { return true }
         try parser.skipValue()
-        if found != .null || !orNull { report(pointer, "must be \(expected ?? kind.name), got \(found.name)") }
+        if found != .null || !orNull { report(pointer, "must be \(expected() ?? kind.name), got \(found.name)") }
         return false
     }
 
@@ -99,17 +100,18 @@ struct FieldReader {
     mutating func text(_ pointer: String, upTo limit: Int) throws(JSONError) -> String? {
         guard let text = try string(pointer) else { return nil }
         guard (1...limit).contains(text.utf8.count) else {
-            report(pointer, "must be 1...\(limit) bytes, got \(text.utf8.count)")
+            report(pointer, "must be 1 to \(limit) bytes long, got \(text.utf8.count)")
             return nil
         }
         return text
     }
 
     mutating func whole(_ pointer: String, in range: ClosedRange<Int>) throws(JSONError) -> Int? {
-        guard try next(is: .number, pointer, "a whole number") else { return nil }
+        let expected = { "an integer from \(range.lowerBound) to \(range.upperBound)" }
+        guard try next(is: .number, pointer, expected()) else { return nil }
         let value = try parser.number()
         guard let whole = Int(exactly: value), range.contains(whole) else {
-            report(pointer, "must be \(range.lowerBound)...\(range.upperBound), got \(shown(value))")
+            report(pointer, "must be \(expected()), got \(shown(value))")
             return nil
         }
         return whole
@@ -120,7 +122,9 @@ struct FieldReader {
         guard try next(is: .number, pointer) else { return nil }
         let value = try parser.number()
         guard range.contains(value) else {
-            report(pointer, "must be \(shown(range.lowerBound))...\(shown(range.upperBound)), got \(shown(value))")
+            report(
+                pointer,
+                "must be a number from \(shown(range.lowerBound)) to \(shown(range.upperBound)), got \(shown(value))")
             return nil
         }
         return value
@@ -133,7 +137,7 @@ struct FieldReader {
         let value = try parser.number()
         // Compared as a double before it is converted: a number may be too large for any integer.
         guard value >= (allowsZero ? 0 : 0.001), value <= Double(limit) else {
-            report(pointer, "must be \(allowsZero ? "0" : "0.001")...\(limit) seconds, got \(shown(value))")
+            report(pointer, "must be from \(allowsZero ? "0" : "0.001") to \(limit) seconds, got \(shown(value))")
             return nil
         }
         return UInt64((value * 1000).rounded())  // Holds: it is in the range above.
@@ -143,7 +147,7 @@ struct FieldReader {
     mutating func key(_ pointer: String) throws(JSONError) -> String? {
         guard let key = try text(pointer, upTo: Limits.keyBytes) else { return nil }
         guard !TaskSpec.isReserved(key: key) else {
-            report(pointer, "must not begin with U+0000: such keys are the schedules' own")
+            report(pointer, "must not start with U+0000, which is reserved for internal keys")
             return nil
         }
         return key
@@ -162,7 +166,7 @@ struct FieldReader {
     }
 
     mutating func timestamp(_ pointer: String) throws(JSONError) -> Timestamp? {
-        let expected = "a date and time of RFC 3339, such as \"2030-01-31T23:59:59Z\""
+        let expected = "an RFC 3339 timestamp such as \"2030-01-31T23:59:59Z\""
         guard let text = try string(pointer, expected) else { return nil }
         guard let timestamp = Timestamp(rfc3339: text) else {
             report(pointer, "must be \(expected), got \(quoted(text))")
@@ -171,6 +175,10 @@ struct FieldReader {
         return timestamp
     }
 }
+
+/// The field error for an invalid name of a queue, schedule, subscription, app, token, worker or node.
+let nameRule =
+    "must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or digit"
 
 /// `value` without a needless fraction.
 private func shown(_ value: Double) -> String {

@@ -25,10 +25,12 @@ struct KeyFields {
     /// What is wrong with them together, and where.
     var problem: (pointer: String, detail: String)? {
         if let header, let key, header != key {
-            return ("/idempotency_key", "the header Idempotency-Key says \(quoted(header)): give one of them")
+            return (
+                "/idempotency_key", "differs from the Idempotency-Key header \(quoted(header)); set only one of them"
+            )
         }
         if key == nil, header == nil, window != nil {
-            return ("/idempotency_window", "there is no idempotency_key, in the body or as a header")
+            return ("/idempotency_window", "requires idempotency_key or an Idempotency-Key header")
         }
         return nil
     }

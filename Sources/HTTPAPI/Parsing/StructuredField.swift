@@ -57,7 +57,7 @@ struct StructuredField {
             if next == nil { return }
             guard take(",") else { throw wrong("a comma") }
             skip(" \t")
-            if next == nil { throw wrong("something after the last comma") }
+            if next == nil { throw wrong("a value after the last comma") }
         }
     }
 
@@ -83,7 +83,8 @@ struct StructuredField {
 
     private func wrong(_ expected: String) -> Problem {
         let rest = String(decoding: bytes[position...], as: UTF8.self)
-        return .malformedHeader(name, "expected \(expected), got \(rest.isEmpty ? "its end" : quoted(rest))")
+        return .malformedHeader(
+            name, "expected \(expected), got \(rest.isEmpty ? "the end of the header" : quoted(rest))")
     }
 
     private static func isLetter(_ byte: UInt8) -> Bool { (0x41...0x5A).contains(byte) || isSmall(byte) }
@@ -93,7 +94,7 @@ struct StructuredField {
     // MARK: Values
 
     private mutating func key() throws(Problem) -> String {
-        guard let next, Self.isSmall(next) || next == UInt8(ascii: "*") else { throw wrong("a name in small letters") }
+        guard let next, Self.isSmall(next) || next == UInt8(ascii: "*") else { throw wrong("a lowercase key") }
         return run { Self.isSmall($0) || Self.isDigit($0) || "_-.*".utf8.contains($0) }
     }
 
@@ -130,7 +131,7 @@ struct StructuredField {
         case UInt8(ascii: ":"):
             position += 1
             _ = run { Self.isLetter($0) || Self.isDigit($0) || "+/=".utf8.contains($0) }
-            guard take(":") else { throw wrong("a colon after base64") }
+            guard take(":") else { throw wrong("a colon after the Base64 data") }
             return .bytes
         case UInt8(ascii: "@"):
             position += 1
@@ -150,7 +151,7 @@ struct StructuredField {
             let number = Double(text)
         else {
             position = start
-            throw wrong("a number, a word or a text in quotes")
+            throw wrong("a number, a token or a quoted string")
         }
         return .number(number)
     }
@@ -163,7 +164,8 @@ struct StructuredField {
             position += 1
             guard next == UInt8(ascii: "\\") else {
                 guard (0x20..<0x7F).contains(next) else {
-                    throw .malformedHeader(name, "a text in quotes may have ASCII only: write others as %\"f%c3%bcr\"")
+                    throw .malformedHeader(
+                        name, "a quoted string must be ASCII; percent-encode other characters, as in %\"f%c3%bcr\"")
                 }
                 text.append(next)
                 continue
@@ -192,7 +194,7 @@ struct StructuredField {
             !text.unicodeScalars.contains(where: { $0.properties.generalCategory == .control })
         else {
             position = start
-            throw wrong("text in UTF-8")
+            throw wrong("UTF-8 text without control characters")
         }
         return text
     }

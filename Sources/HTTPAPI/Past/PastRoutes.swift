@@ -39,14 +39,17 @@ extension Route {
 extension Operation.Parameter {
     /// Those of `GET /api/history` that ask for rows.
     static let ofSpan: [Self] = [
-        .query("from", Schemas.time, "Rows from then on; an hour before `until` if it is not said."),
-        .query("until", Schemas.time, "Rows before then; now if it is not said."),
+        .query("from", Schemas.time, "Start of the time range. Defaults to one hour before `until`."),
+        .query("until", Schemas.time, "End of the time range, exclusive. Defaults to now."),
         .query(
             "step", ["type": "integer", "enum": .array(PastStep.allCases.map { .integer($0.rawValue) })],
-            "Seconds of a row; 60 for up to 25 hours, else 900. Minutes are kept for a day, the others for a week."),
+            "Seconds per row. Defaults to 60 for ranges up to 25 hours, otherwise "
+                + "900. One-minute rows are kept for a day, and longer rows for a week."),
         .query("task_type", ["type": "string"], "Only tasks of this type."),
-        .query("queue", ["type": "string"], "Only tasks of this queue."),
-        .query("by", Schemas.words(PastQuery.Dimension.allCases.map(\.rawValue)), "What to tell totals by."),
+        .query("queue", ["type": "string"], "Only tasks in this queue."),
+        .query(
+            "by", Schemas.words(PastQuery.Dimension.allCases.map(\.rawValue)),
+            "The dimension by which to group `totals`."),
     ]
 }
 
@@ -69,11 +72,12 @@ extension API {
 
     private func pastQuery(_ parameters: [String: String]) throws(Problem) -> PastQuery {
         guard parameters["seconds"] == nil else {
-            throw Problem.invalid("?seconds", "goes with no other parameter: say from and until for a span")
+            throw Problem.invalid(
+                "?seconds", "cannot be combined with other parameters; use from and until for a time range")
         }
         let until = try time("until", parameters) ?? clock() + .milliseconds(1)
         let from = try time("from", parameters) ?? until - .seconds(3600)
-        guard from < until else { throw Problem.invalid("?from", "must be earlier than until, \(until.rfc3339)") }
+        guard from < until else { throw Problem.invalid("?from", "must be earlier than until (\(until.rfc3339))") }
         var step: PastStep = until - from <= .seconds(25 * 3600) ? .minute : .quarter
         if let text = parameters["step"] {
             guard let said = Int64(text).flatMap({ PastStep(rawValue: $0) }) else {
@@ -91,7 +95,7 @@ extension API {
         guard query.steps <= Limits.pastSteps else {
             throw Problem.invalid(
                 "?from",
-                "makes \(query.steps) rows, and an answer has \(Limits.pastSteps) at most: say a later time, or a longer step"
+                "would produce \(query.steps) rows, but the limit is \(Limits.pastSteps); use a shorter range or a larger step"
             )
         }
         return query
@@ -108,7 +112,9 @@ extension API {
         let filter = try taskQuery(parameters)
         guard filter.statuses.allSatisfy(\.isFinal) else {
             throw Problem.invalid(
-                "?status", "must be some of completed, failed, cancelled, expired: others have not ended")
+                "?status",
+                "must be one or more of completed, failed, cancelled, expired; the archive contains only finished tasks"
+            )
         }
         var query = EndedQuery(text: text, limit: filter.limit)
         query.statuses = filter.statuses.reduce(0) { $0 | 1 << UInt64($1.rawValue) }
@@ -116,7 +122,7 @@ extension API {
         query.labels = filter.labels.map { EndedTask.Label(key: $0.key, value: $0.value) }
         if let cursor {
             guard let key = EndedTask.Key(cursor) else {
-                throw Problem.invalid("?cursor", "must be the next_cursor of an earlier page, got \(quoted(cursor))")
+                throw Problem.invalid("?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
             }
             query.before = key
         }

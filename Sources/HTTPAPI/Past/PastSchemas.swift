@@ -9,13 +9,14 @@ extension Schemas {
     static let ends = words(TaskStatus.allCases.filter(\.isFinal).map(\.name))
 
     private static let pastFigures: [String: JSONValue] = [
-        "accepted": count, "started": described(count, "Attempts."), "completed": count, "failed": count,
-        "cancelled": count, "expired": count, "failed_attempts": described(count, "With those that have timed out."),
-        "timed_out": count, "cut_off": described(count, "Attempts that were lost, given back or cancelled."),
-        "waiting": described(nullable(number), "Open tasks that did not run, as a mean. Not known by type."),
+        "accepted": count, "started": described(count, "Attempts started."), "completed": count, "failed": count,
+        "cancelled": count, "expired": count,
+        "failed_attempts": described(count, "Failed attempts, including timeouts."),
+        "timed_out": count, "cut_off": described(count, "Attempts that were lost, released or cancelled."),
+        "waiting": described(nullable(number), "Mean number of waiting tasks. Not available by task type."),
         "longest_wait": nullable(number), "wait_p50": nullable(number), "wait_p95": nullable(number),
         "run_p50": nullable(number), "run_p95": nullable(number),
-        "paused": described(nullable(boolean), "Whether a queue was paused. Not known by type."),
+        "paused": described(nullable(boolean), "Whether a queue was paused. Not available by task type."),
     ]
 
     private static func pastFigures(and more: [String: JSONValue]) -> JSONValue {
@@ -23,12 +24,14 @@ extension Schemas {
     }
 
     private static let past = object([
-        "from": time, "until": time, "step": described(count, "Seconds of a row."), "known_since": nullable(time),
+        "from": time, "until": time, "step": described(count, "Seconds per row."), "known_since": nullable(time),
         "rows": described(
-            array(pastFigures(and: ["at": time])), "Oldest first. A step of which nothing is known has none."),
+            array(pastFigures(and: ["at": time])),
+            "One row per interval, oldest first. Intervals without data are omitted."),
         "totals": array(
             pastFigures(and: [
-                "name": string, "worst_at": described(nullable(time), "The row in which it ran slowest at one owner."),
+                "name": string,
+                "worst_at": described(nullable(time), "The time of the row with the slowest run time on any one node."),
             ])),
         "marks": array(
             object([
@@ -39,8 +42,9 @@ extension Schemas {
             array(
                 object([
                     "group": string, "task_type": string, "cause": string, "count": count, "first": time, "last": time,
-                ])), "The most frequent ones; none for a token that may not read."),
-        "grafana": described(nullable(string), "A link to the same span, by the setting `grafana`."),
+                ])), "The most frequent errors. Empty if the token lacks the read scope."),
+        "grafana": described(
+            nullable(string), "A Grafana link for the same time range, built from the `grafana` setting."),
         "missing": missing,
     ])
 
@@ -55,8 +59,10 @@ extension Schemas {
     private static let endedTasks = object([
         "tasks": array(endedTask),
         "next_cursor": described(
-            nullable(string), "For the next page, also after a short one; null: this is the last."),
-        "searched_until": described(nullable(time), "All later ends were looked at; null: all were."),
-        "known_since": described(nullable(time), "When the oldest task in the register ended."), "missing": missing,
+            nullable(string), "The cursor for the next page, which can follow a short page. Null on the last page."),
+        "searched_until": described(
+            nullable(time),
+            "The search covered all tasks that finished after this time. Null if it covered the whole archive."),
+        "known_since": described(nullable(time), "When the oldest task in the archive finished."), "missing": missing,
     ])
 }

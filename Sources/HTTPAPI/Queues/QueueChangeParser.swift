@@ -25,7 +25,7 @@ struct QueueChangeParser {
 
     private mutating func read() throws(JSONError) {
         let list = Self.names.joined(separator: ", ")
-        guard try reader.next(isObjectNamed: "an object with some of \(list)") else { return }
+        guard try reader.next(isObjectNamed: "an object with any of \(list)") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.names)
         while let (key, place) = try reader.next(&members) {
@@ -33,7 +33,7 @@ struct QueueChangeParser {
             if isReset { try reader.parser.skipValue() }
             if let field = isReset ? Self.reset(key) : try value(of: key, place) { fields.append(field) }
         }
-        if members.met.isEmpty, reader.errors.isEmpty { reader.report("", "nothing to change: give some of \(list)") }
+        if members.met.isEmpty, reader.errors.isEmpty { reader.report("", "must set at least one of \(list)") }
     }
 
     private static func reset(_ key: String) -> QueueField? {

@@ -11,13 +11,13 @@ extension Route {
         Route(
             method: .get, path: "/api/queues", aliases: ["/queues"], scope: .watch,
             operation: Operation(
-                id: "listQueues", summary: "Every queue that holds tasks or has settings, over the whole cluster.",
+                id: "listQueues", summary: "List all queues that have tasks or settings, with cluster-wide statistics.",
                 answers: [.init(status: 200, description: "The queues.", schema: "Queues")]),
             handler: { try await $0.queues($1) }),
         Route(
             method: .get, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .watch,
             operation: Operation(
-                id: "getQueue", summary: "One queue, over the whole cluster.", parameters: [.queue],
+                id: "getQueue", summary: "Get a queue's cluster-wide statistics and settings.", parameters: [.queue],
                 answers: [.init(status: 200, description: "The queue.", schema: "Queue")], problems: [.notFound]),
             handler: { try await $0.queue($1) }),
         Route(
@@ -25,14 +25,13 @@ extension Route {
             operation: Operation(
                 id: "changeQueue",
                 summary:
-                    "Changes settings of a queue for the whole cluster; null takes one back. What is not named stays.",
+                    "Change a queue's settings for the whole cluster. Omitted fields are unchanged, and null resets a field.",
                 parameters: [.queue], body: "QueueChange",
                 answers: [
                     .init(
                         status: 200,
                         description:
-                            "Done: no node goes by what was set before. That takes milliseconds; while a node does not "
-                            + "answer, some seconds, 16 at most.",
+                            "The new settings apply on every node. This normally takes milliseconds, or up to 16 seconds if a node is unreachable.",
                         schema: "QueueSettings")
                 ],
                 problems: [
@@ -45,7 +44,7 @@ extension Route {
 
 extension Operation.Parameter {
     fileprivate static let queue = Self(
-        name: "queue", place: "path", schema: ["type": "string"], description: "The name of a queue.")
+        name: "queue", place: "path", schema: ["type": "string"], description: "The queue name.")
 }
 
 extension API {
@@ -57,7 +56,7 @@ extension API {
         guard let queue = await service.queues().first(where: { $0.name == request.parameter }) else {
             throw Problem(
                 .notFound,
-                "no task has been submitted to a queue \(quoted(request.parameter)), and nothing is set for it")
+                "queue \(quoted(request.parameter)) not found; a queue exists once it has tasks or settings")
         }
         return json(QueueDocument(queue))
     }
@@ -68,7 +67,7 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         guard NodeName.isValid(name) else {
-            throw Problem.invalid("queue", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))")
+            throw Problem.invalid("queue", "\(nameRule), got \(quoted(name))")
         }
         let fields = try QueueChangeParser.parse(request.body)
         let settings = try await changeSettings(.queue(name, fields))
@@ -85,8 +84,8 @@ extension Schemas {
         "type": ["object", "null"], "additionalProperties": false,
         "properties": [
             "backoff": nullable(words(RetryPolicy.Backoff.allCases.map(\.name))),
-            "base": seconds("The rest before the first retry.", upTo: APILimits.retryRestSeconds),
-            "max": seconds("The longest rest.", upTo: APILimits.retryRestSeconds),
+            "base": seconds("Delay before the first retry, in seconds.", upTo: APILimits.retryRestSeconds),
+            "max": seconds("Maximum delay between retries, in seconds.", upTo: APILimits.retryRestSeconds),
             "jitter": ["type": ["number", "null"], "minimum": 0, "maximum": 1],
         ],
     ]
@@ -100,27 +99,29 @@ extension Schemas {
 
     static let queueChange: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
-        "description": "What is not named stays as it is; null takes a setting back.",
+        "description": "Omitted fields are unchanged, and null resets a field.",
         "properties": [
-            "paused": described(nullable(boolean), "Nothing of it starts anywhere; what runs goes on."),
+            "paused": described(nullable(boolean), "If true, no task in the queue starts. Running tasks continue."),
             "max_length": whole(
                 0...Int(UInt32.max),
-                "Open tasks in the whole cluster, split evenly between the nodes; beyond it submissions are refused."),
+                "Maximum number of unfinished tasks, divided evenly among the nodes. Further submissions are rejected."),
             "max_bytes": whole(
                 0...Int(Limits.queueBytes),
-                "About how many bytes those may take, payloads above all, split likewise. One task is taken in any case."
+                "Approximate size limit for unfinished tasks, divided evenly among the nodes. At least one task is always accepted."
             ),
-            "max_retries": whole(0...Limits.retries, "Of tasks that do not name their own."),
-            "retry": described(retry, "Of tasks that do not name their own."),
-            "timeout": seconds("Of tasks that do not name their own.", upTo: Limits.timeoutSeconds),
+            "max_retries": whole(0...Limits.retries, "Default for tasks that do not set `max_retries`."),
+            "retry": described(retry, "Default for tasks that do not set `retry`."),
+            "timeout": seconds("Default for tasks that do not set `timeout`, in seconds.", upTo: Limits.timeoutSeconds),
             "weight": whole(
-                1...Int(Limits.queueWeight), "Its share of the starts among queues with ready tasks of one priority."),
+                1...Int(Limits.queueWeight),
+                "The queue's share of task starts, relative to other queues with ready tasks of the same priority."),
             "rate_limit": [
                 "type": ["number", "null"], "minimum": .number(0.001),
                 "maximum": .integer(Int64(Limits.queueRate / 1000)),
-                "description": "Starts a second in the whole cluster; a tenth of a second's may come at once.",
+                "description":
+                    "Maximum task starts per second across the cluster. Up to a tenth of this number can start in one burst.",
             ],
-            "concurrency": whole(1...Int(UInt32.max), "Tasks that run at the same time in the whole cluster."),
+            "concurrency": whole(1...Int(UInt32.max), "Maximum number of running tasks across the cluster."),
         ],
     ]
 
@@ -130,9 +131,9 @@ extension Schemas {
 
     static let queues = object([
         "queues": array(reference("Queue")),
-        "aging_seconds": described(number, "After so long a task counts as one of the next higher priority."),
+        "aging_seconds": described(number, "A waiting task gains one priority level each time this many seconds pass."),
         "overtaken_at_most_seconds": described(
-            number, "A task is overtaken only by tasks that came at most so much later."),
+            number, "A task can only be overtaken by tasks that arrive at most this many seconds after it."),
     ])
 
     static let queueSettings: [String: JSONValue] = [
@@ -149,14 +150,16 @@ extension Schemas {
             "oldest_age_seconds": nullable(number), "settings": reference("QueueSettings"),
             "recent": described(
                 object([
-                    "seconds": described(number, "How long was measured."),
-                    "arrival_rate": described(number, "Tasks a second."), "completion_rate": number,
-                    "wait": described(times, "Seconds until the first start."),
-                    "run": described(times, "Seconds of attempts that completed or failed."),
-                ]), "What was measured in the last minute; times to 6 %."),
-            "waiting": described(nullable(waitReasons), "Why its tasks wait; null: a node is of an earlier version."),
+                    "seconds": described(number, "Length of the measurement window, in seconds."),
+                    "arrival_rate": described(number, "Tasks submitted per second."), "completion_rate": number,
+                    "wait": described(times, "Seconds that tasks waited for their first attempt."),
+                    "run": described(times, "Run time of completed and failed attempts, in seconds."),
+                ]), "Statistics for the last minute. Durations are accurate to 6%."),
+            "waiting": described(
+                nullable(waitReasons), "Waiting tasks, counted by reason. Null if a node runs an older version."),
             "held_task_types": described(
-                array(string), "Types whose tasks wait here for an open circuit breaker; see /api/task-types."),
+                array(string),
+                "Task types in this queue that are blocked by an open circuit breaker. See /api/task-types."),
             "missing": missing,
         ])
 }

@@ -48,7 +48,7 @@ extension Route {
 extension Operation.Parameter {
     fileprivate static let maxAge = query(
         "max_age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(APILimits.maxAgeSeconds))],
-        "Seconds. The node may repeat an answer to the same request that is no older.")
+        "Allows the node to return a cached response to the same request, up to this many seconds old.")
 }
 
 extension APIRequest {
@@ -58,9 +58,10 @@ extension APIRequest {
         func isMaxAge(_ part: Substring) -> Bool { part.hasPrefix("max_age=") || part == "max_age" }
         let given = parts.filter(isMaxAge)
         guard let text = given.first?.dropFirst("max_age=".count) else { return (self, nil) }
-        guard given.count == 1 else { throw Problem.invalid("?max_age", "given twice") }
+        guard given.count == 1 else { throw Problem.invalid("?max_age", "must not appear more than once") }
         guard let seconds = Double(text), (0...Double(APILimits.maxAgeSeconds)).contains(seconds) else {
-            throw Problem.invalid("?max_age", "must be 0...\(APILimits.maxAgeSeconds) seconds, got \(quoted(text))")
+            throw Problem.invalid(
+                "?max_age", "must be from 0 to \(APILimits.maxAgeSeconds) seconds, got \(quoted(text))")
         }
         var head = request.head
         let rest = parts.filter { !isMaxAge($0) }

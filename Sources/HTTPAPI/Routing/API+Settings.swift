@@ -6,7 +6,7 @@ import ApusViews
 extension API {
     func currentSettings() throws(Problem) -> ClusterSettings {
         guard let settings = service.settings else {
-            throw .unavailable("\(service.nodeName) is a member of no cluster yet")
+            throw .unavailable("\(service.nodeName) has not joined a cluster yet")
         }
         return settings
     }
@@ -26,7 +26,7 @@ extension Problem {
     static func unchanged(_ reason: String) -> Problem { .unavailable("\(reason); nothing was changed") }
 
     static func perhapsChanged(_ reason: String) -> Problem {
-        .unavailable("\(reason); it may still be changed", retryAfter: 2)
+        .unavailable("\(reason); the change may still take effect", retryAfter: 2)
     }
 
     static func refused(_ refusal: SettingsRefusal) -> Problem {
@@ -34,26 +34,27 @@ extension Problem {
         case .tooManyQueues:
             Problem(
                 .tooManyQueues,
-                "\(Limits.configuredQueues) queues have settings: take those of another one back, by null for each")
+                "at most \(Limits.configuredQueues) queues can have settings; reset another queue by setting all its fields to null"
+            )
         case .tooManySubscriptions:
             Problem(
                 .tooManySubscriptions,
-                "there may be \(Limits.subscriptions) subscriptions, which take \(Limits.subscriptionBytes) bytes together: "
-                    + "end another one")
+                "the cluster allows \(Limits.subscriptions) subscriptions with a total "
+                    + "size of \(Limits.subscriptionBytes) bytes; delete a subscription first")
         case .tooManyTypes:
             Problem(
                 .tooManyTaskTypes,
-                "\(Limits.configuredTypes) types of tasks may have settings, which take \(Limits.typeSettingsBytes) bytes "
-                    + "together: take those of another one back, by null for each")
+                "at most \(Limits.configuredTypes) task types can have settings, with a total size of "
+                    + "\(Limits.typeSettingsBytes) bytes; reset another type by setting all its fields to null")
         case .tooManyTokens:
             Problem(
                 .tooManyTokens,
-                "there may be \(Limits.tokens) tokens, which take \(Limits.tokensBytes) bytes together: revoke another one"
+                "the cluster allows \(Limits.tokens) API tokens with a total size of \(Limits.tokensBytes) bytes; revoke a token first"
             )
         case .tokenExists:
-            Problem(.tokenExists, "a token of this name holds: revoke it first, or give the new one another name")
+            Problem(.tokenExists, "a token with this name already exists; revoke it first or choose another name")
         case .invalid, .tooManySchedules, .schedulesTooLarge, .unknownSchedule, .tooManyApps:
-            Problem.invalid("", "the settings would break a rule; nothing was changed")
+            Problem.invalid("", "the resulting settings would be invalid or exceed a limit; nothing was changed")
         }
     }
 }

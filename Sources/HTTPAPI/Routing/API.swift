@@ -42,13 +42,13 @@ struct API: Sendable {
     /// The id in a path. What cannot be an id is not found.
     func taskID(_ request: APIRequest) throws(Problem) -> TaskID {
         guard let id = TaskID(request.parameter) else {
-            throw Problem(.notFound, "\(quoted(request.parameter)) is not the id of a task: ids are UUIDs")
+            throw Problem(.notFound, "\(quoted(request.parameter)) is not a valid ID; task and workflow IDs are UUIDs")
         }
         return id
     }
 
     func unknownTask(_ id: TaskID) -> Problem {
-        Problem(.notFound, "no task \(id); it never was, or its result was deleted long ago", id: id)
+        Problem(.notFound, "task \(id) not found; the ID is wrong, or the task finished and was deleted", id: id)
     }
 
     /// Asks about a task, and makes a problem of `Untold`.

@@ -30,11 +30,11 @@ struct APIRequest: Sendable {
             let value = part.dropFirst(written.count + 1)
             let name = Self.decoded(written)
             guard known.contains(name) || prefix.map({ name.hasPrefix($0) }) ?? false else {
-                let nearest = nearestName(to: name, among: known).map { ", did you mean \"\($0)\"?" }
-                throw Problem.invalid("?" + quotedParameter(name), "unknown parameter" + (nearest ?? ""))
+                let nearest = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" }
+                throw Problem.invalid("?" + quotedParameter(name), "is not a known query parameter" + (nearest ?? ""))
             }
             guard parameters.updateValue(Self.decoded(value), forKey: name) == nil else {
-                throw Problem.invalid("?\(name)", "given twice")
+                throw Problem.invalid("?\(name)", "must not appear more than once")
             }
         }
         return parameters
@@ -62,7 +62,7 @@ struct Wait: Hashable {
     static func parse(query: String?, prefer: [String]) throws(Problem) -> Wait? {
         if let query {
             guard let seconds = Double(query), (0...Double(Limits.waitSeconds)).contains(seconds) else {
-                throw Problem.invalid("?wait", "must be 0...\(Limits.waitSeconds) seconds, got \(quoted(query))")
+                throw Problem.invalid("?wait", "must be from 0 to \(Limits.waitSeconds) seconds, got \(quoted(query))")
             }
             return seconds > 0 ? Wait(duration: .milliseconds(Int64(seconds * 1000)), isPreference: false) : nil
         }
@@ -91,7 +91,7 @@ extension HTTPField.Name {
 
     /// A name that is a token, so that there always is one.
     static func constant(_ name: String) -> HTTPField.Name {
-        guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not the name of a header field") }
+        guard let field = HTTPField.Name(name) else { preconditionFailure("\(name) is not a valid header name") }
         return field
     }
 }

@@ -12,7 +12,7 @@ enum BodyFormat: Hashable {
     /// otherwise submit tasks.
     static func of(_ headers: HTTPFields, allowsLines: Bool) throws(Problem) -> BodyFormat {
         if let coding = headers[.contentEncoding], coding.lowercased() != "identity" {
-            throw unsupported("Content-Encoding \(quoted(coding)): send the body as it is", allowsLines)
+            throw unsupported("Content-Encoding \(quoted(coding))", allowsLines, fix: "an uncompressed body")
         }
         guard let field = headers[.contentType] else { return .unsaid }
         // What nearly every request says, without the strings made below.
@@ -20,7 +20,7 @@ enum BodyFormat: Hashable {
         let parts = field.split(separator: ";").map { $0.filter { $0 != " " && $0 != "\t" && $0 != "\"" }.lowercased() }
         for charset in parts.dropFirst() where charset.hasPrefix("charset=") {
             guard ["charset=utf-8", "charset=utf8", "charset=us-ascii"].contains(charset) else {
-                throw unsupported("\(quoted(field)): JSON is UTF-8", allowsLines)
+                throw unsupported("the charset in \(quoted(field))", allowsLines, fix: "a UTF-8 body")
             }
         }
         switch parts.first ?? "" {
@@ -29,13 +29,15 @@ enum BodyFormat: Hashable {
         case "application/x-ndjson", "application/ndjson", "application/jsonl":
             guard allowsLines else { fallthrough }
             return .lines
-        default: throw unsupported(quoted(field), allowsLines)
+        default: throw unsupported("Content-Type \(quoted(field))", allowsLines)
         }
     }
 
-    private static func unsupported(_ what: String, _ allowsLines: Bool) -> Problem {
+    private static func unsupported(_ what: String, _ allowsLines: Bool, fix: String = "the body") -> Problem {
         let accepted = allowsLines ? "application/json, application/x-ndjson" : "application/json"
+        let choices = accepted.replacing(", ", with: " or ")
         return Problem(
-            .unsupportedMediaType, "cannot read \(what); send Content-Type: \(accepted)", headers: [.accept: accepted])
+            .unsupportedMediaType, "\(what) is not supported; send \(fix) with Content-Type: \(choices)",
+            headers: [.accept: accepted])
     }
 }

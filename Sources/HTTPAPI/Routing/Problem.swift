@@ -80,47 +80,47 @@ struct Problem: Error {
 
         var title: String {
             switch self {
-            case .malformedJSON: "The body is not JSON"
-            case .malformedRequest: "The request is not HTTP/1.1"
-            case .malformedHeader: "A header cannot be read"
+            case .malformedJSON: "Malformed JSON"
+            case .malformedRequest: "Malformed HTTP request"
+            case .malformedHeader: "Malformed header"
             case .notFound: "Not found"
             case .methodNotAllowed: "Method not allowed"
-            case .requestTimeout: "The request took too long to arrive"
-            case .alreadyFinished: "The task has ended"
-            case .resultExpired: "The result's time is up"
-            case .contentTooLarge: "The body is too large"
-            case .uriTooLong: "The URI is too long"
+            case .requestTimeout: "Request timeout"
+            case .alreadyFinished: "Task already finished"
+            case .resultExpired: "Result expired"
+            case .contentTooLarge: "Request body too large"
+            case .uriTooLong: "URI too long"
             case .unsupportedMediaType: "Unsupported media type"
             case .invalidInput: "Invalid input"
-            case .unknownTaskType: "No handler for this task type"
-            case .keyConflict: "The idempotency key belongs to another request"
-            case .keyPending: "A request with this idempotency key is under way"
-            case .headerTooLarge: "The header is too large"
-            case .internalError: "An error of the server"
-            case .unavailable: "Unavailable at the moment"
-            case .full: "The cluster is full"
+            case .unknownTaskType: "Unknown task type"
+            case .keyConflict: "Idempotency key conflict"
+            case .keyPending: "Request with this idempotency key in progress"
+            case .headerTooLarge: "Request headers too large"
+            case .internalError: "Internal server error"
+            case .unavailable: "Temporarily unavailable"
+            case .full: "Capacity limit reached"
             case .tooManyConnections: "Too many connections"
-            case .unconfirmed: "Not known whether it was accepted"
-            case .diskFull: "No room on any disk"
-            case .notNeeded: "The cluster decides by itself"
-            case .wrongState: "The task is not in a state for this"
-            case .tooManyQueues: "Too many queues have settings"
+            case .unconfirmed: "Request not confirmed"
+            case .diskFull: "Disk full"
+            case .notNeeded: "Recovery not needed"
+            case .wrongState: "Not allowed in the current state"
+            case .tooManyQueues: "Too many queues with settings"
             case .tooManySubscriptions: "Too many subscriptions"
             case .tooManySchedules: "Too many schedules"
-            case .tooManyTaskTypes: "Too many types of tasks"
+            case .tooManyTaskTypes: "Too many task types"
             case .tooManyApps: "Too many apps"
-            case .olderMember: "A node has to be upgraded first"
-            case .leaseLost: "The worker does not have the task any more"
-            case .foreignPage: "A web page of others"
-            case .readOnly: "For reading only"
-            case .misdirected: "A request for somebody else"
-            case .upgradeRequired: "A WebSocket without its Upgrade"
-            case .notPossible: "Not possible at this node"
-            case .unauthorized: "No token that holds"
-            case .forbidden: "The token does not allow this"
+            case .olderMember: "Node upgrade required"
+            case .leaseLost: "Lease lost"
+            case .foreignPage: "Cross-origin request rejected"
+            case .readOnly: "Read-only address"
+            case .misdirected: "Host not allowed"
+            case .upgradeRequired: "WebSocket upgrade required"
+            case .notPossible: "Not possible on this node"
+            case .unauthorized: "Missing or invalid API token"
+            case .forbidden: "Permission denied"
             case .tooManyRequests: "Too many requests"
             case .tooManyTokens: "Too many tokens"
-            case .tokenExists: "A token has this name"
+            case .tokenExists: "Token name already in use"
             }
         }
     }
@@ -145,31 +145,32 @@ struct Problem: Error {
         Problem(
             .unknownTaskType,
             unknownTypes([type], nearest: nearest),
-            errors: [ProblemDocument.Item(pointer: pointer, detail: "unknown")])
+            errors: [ProblemDocument.Item(pointer: pointer, detail: "names an unknown task type")])
     }
 
     static let callbackUnsigned = Problem(
         .invalidInput,
-        "callback_url: this node has no secret to sign callbacks with, and none is sent unsigned; nothing was accepted. Start "
-            + "every node with the same --callback-secrets FILE (APUS_CALLBACK_SECRETS), or leave callback_url out",
+        "callback_url requires a webhook secret, and this node has none; start every node with the "
+            + "same --webhook-secrets FILE (APUS_WEBHOOK_SECRETS), or omit callback_url; nothing was accepted",
         errors: [
             ProblemDocument.Item(
-                pointer: "/callback_url", detail: "not possible at this node: it has no secret to sign with")
+                pointer: "/callback_url", detail: "requires a webhook secret on this node")
         ])
 
     static let endpointUnsigned = Problem(
         .invalidInput,
-        "endpoint: this node has no secret to sign posts with, and none is sent unsigned; nothing was changed. Start every node "
-            + "with the same --callback-secrets FILE (APUS_CALLBACK_SECRETS)",
+        "endpoint requires a webhook secret, and this node has none; start every node "
+            + "with the same --webhook-secrets FILE (APUS_WEBHOOK_SECRETS); nothing was changed",
         errors: [
             ProblemDocument.Item(
-                pointer: "/endpoint", detail: "not possible at this node: it has no secret to sign with")
+                pointer: "/endpoint", detail: "requires a webhook secret on this node")
         ])
 
     /// One parameter or header that is wrong.
     static func invalid(_ pointer: String, _ detail: String) -> Problem {
         Problem(
-            .invalidInput, "\(pointer): \(detail)", errors: [ProblemDocument.Item(pointer: pointer, detail: detail)])
+            .invalidInput, pointer.isEmpty ? detail : "\(pointer): \(detail)",
+            errors: [ProblemDocument.Item(pointer: pointer, detail: detail)])
     }
 
     static func invalid(_ errors: [ProblemDocument.Item]) -> Problem {
@@ -184,7 +185,7 @@ struct Problem: Error {
     }
 
     static func malformed(_ error: JSONError) -> Problem {
-        Problem(.malformedJSON, "at byte \(error.offset): \(error.reason)", offset: error.offset)
+        Problem(.malformedJSON, "invalid JSON at byte \(error.offset): \(error.reason)", offset: error.offset)
     }
 
     static func unavailable(_ reason: String, retryAfter: Int = 1) -> Problem {
@@ -192,7 +193,7 @@ struct Problem: Error {
     }
 
     static func contentTooLarge(limit: Int) -> Problem {
-        Problem(.contentTooLarge, "a body may have \(limit) bytes")
+        Problem(.contentTooLarge, "the request body must be at most \(limit) bytes")
     }
 
     var response: Response {
@@ -208,17 +209,19 @@ struct Problem: Error {
         case .malformed(let reason): self.init(.malformedRequest, reason)
         case .headerTooLarge:
             self.init(
-                .headerTooLarge, "a header may have \(limits.headerBytes) bytes in \(limits.headerFields) fields")
-        case .targetTooLong: self.init(.uriTooLong, "a URI may have \(limits.targetBytes) bytes")
+                .headerTooLarge,
+                "the request headers must be at most \(limits.headerBytes) bytes and \(limits.headerFields) fields")
+        case .targetTooLong: self.init(.uriTooLong, "the URI must be at most \(limits.targetBytes) bytes")
         case .bodyTooLarge: self = .contentTooLarge(limit: limits.bodyBytes)
-        case .noRoomForBody: self = .unavailable("too many large bodies are being received; try again")
-        case .noRoomForAnswer: self = .unavailable("too many large answers are not read by their clients; try again")
-        case .slowHead: self.init(.requestTimeout, "the header did not arrive in \(settings.headTimeout)")
-        case .slowBody: self.init(.requestTimeout, "the body arrived too slowly")
+        case .noRoomForBody: self = .unavailable("this node is receiving too many large request bodies; try again")
+        case .noRoomForAnswer:
+            self = .unavailable("this node is buffering too many large responses for slow clients; try again")
+        case .slowHead: self.init(.requestTimeout, "the request headers did not arrive within \(settings.headTimeout)")
+        case .slowBody: self.init(.requestTimeout, "the request body arrived too slowly")
         case .tooManyConnections:
             self.init(
                 .tooManyConnections,
-                "this node has as many connections as it may, \(settings.connections); try again, or another node"
+                "this node has reached its limit of \(settings.connections) connections; try again or use another node"
                     + (settings.connections < ServerSettings().connections ? "; \(OpenFiles.advice)" : ""),
                 headers: [.retryAfter: "1"])
         }

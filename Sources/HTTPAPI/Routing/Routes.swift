@@ -12,25 +12,25 @@ extension Route {
         Route(
             method: .get, path: "/openapi.json", scope: .none,
             operation: Operation(
-                id: "openAPI", summary: "This document.",
-                answers: [.init(status: 200, description: "OpenAPI 3.1.", schema: "OpenAPI")]),
+                id: "openAPI", summary: "Get the OpenAPI document.",
+                answers: [.init(status: 200, description: "The OpenAPI 3.1 document.", schema: "OpenAPI")]),
             handler: { api, _ in api.openAPI() }),
         Route(
             method: .get, path: "/docs", scope: .none,
             operation: Operation(
-                id: "docs", summary: "This document as a page.",
-                answers: [.init(status: 200, description: "A page.", schema: nil, mediaType: "text/html")]),
+                id: "docs", summary: "Get the API reference.",
+                answers: [.init(status: 200, description: "An HTML page.", schema: nil, mediaType: "text/html")]),
             handler: { api, _ in api.page(Documentation.docs) }),
         Route(
             method: .get, path: "/", scope: .none,
             operation: Operation(
-                id: "index", summary: "The dashboard.",
-                answers: [.init(status: 200, description: "A page.", schema: nil, mediaType: "text/html")]),
+                id: "index", summary: "Get the dashboard.",
+                answers: [.init(status: 200, description: "An HTML page.", schema: nil, mediaType: "text/html")]),
             handler: { try await $0.dashboard($1) }),
         Route(
             method: .get, path: "/assets/{file}", scope: .none,
             operation: Operation(
-                id: "asset", summary: "A file of the dashboard.",
+                id: "asset", summary: "Get a static file of the dashboard.",
                 parameters: [.file],
                 answers: [.init(status: 200, description: "The file.", schema: nil, mediaType: "text/javascript")],
                 problems: [.notFound]),
@@ -40,5 +40,5 @@ extension Route {
 
 extension Operation.Parameter {
     fileprivate static let file = Self(
-        name: "file", place: "path", schema: ["type": "string"], description: "The name of a file.")
+        name: "file", place: "path", schema: ["type": "string"], description: "The file name.")
 }

@@ -48,7 +48,9 @@ struct ScheduleParser {
     }
 
     private mutating func read() throws(JSONError) {
-        guard try reader.next(isObjectNamed: "an object with cron or interval, and a task") else { return }
+        guard try reader.next(isObjectNamed: "an object with \"task\" and either \"cron\" or \"interval\"") else {
+            return
+        }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.names)
         while let (key, place) = try reader.next(&members) {
@@ -74,10 +76,10 @@ struct ScheduleParser {
             }
             interval = value
         case "time_zone":
-            guard let name = try reader.string(place, "the name of a time zone") else { return }
+            guard let name = try reader.string(place, "a time zone name") else { return }
             guard TimeZoneRules.isValid(name) else {
                 return reader.report(
-                    place, "must be the name of a time zone, such as \"Europe/Zurich\" or \"UTC\", got \(quoted(name))")
+                    place, "must be a time zone name such as \"Europe/Zurich\" or \"UTC\", got \(quoted(name))")
             }
             zone = name
         case "jitter": jitter = try reader.seconds(place, upTo: Int(Limits.scheduleJitter / 1000))
@@ -108,12 +110,12 @@ struct ScheduleParser {
     private mutating func checkTogether() {
         func isWrong(_ field: String) -> Bool { reader.errors.contains { $0.pointer.hasPrefix("/\(field)") } }
         if cron != nil, interval != nil {
-            reader.report("/interval", "\"cron\" is given too: give one of them")
+            reader.report("/interval", "cannot be combined with \"cron\"")
         } else if cron == nil, interval == nil, !isWrong("cron"), !isWrong("interval") {
-            reader.report("/cron", "is required, or \"interval\"")
+            reader.report("/cron", "is required unless \"interval\" is set")
         }
         if zone != nil, interval != nil, cron == nil {
-            reader.report("/time_zone", "means nothing without \"cron\": an interval knows no time zone")
+            reader.report("/time_zone", "applies only to \"cron\", not to \"interval\"")
         }
         if task == nil, !isWrong("task") { reader.report("/task", "is required") }
     }

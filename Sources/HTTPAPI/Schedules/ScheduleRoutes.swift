@@ -11,13 +11,13 @@ extension Route {
         Route(
             method: .get, path: "/api/schedules", scope: .read,
             operation: Operation(
-                id: "listSchedules", summary: "Every schedule of the cluster.",
-                answers: [.init(status: 200, description: "Ascending by name.", schema: "Schedules")]),
+                id: "listSchedules", summary: "List schedules.",
+                answers: [.init(status: 200, description: "The schedules, sorted by name.", schema: "Schedules")]),
             handler: { try await $0.schedules($1) }),
         Route(
             method: .get, path: "/api/schedules/{schedule}", scope: .read,
             operation: Operation(
-                id: "getSchedule", summary: "One schedule: when it fires next, and what became of its last firings.",
+                id: "getSchedule", summary: "Get a schedule, with its upcoming and recent runs.",
                 parameters: [.schedule],
                 answers: [.init(status: 200, description: "The schedule.", schema: "Schedule")], problems: [.notFound]),
             handler: { try await $0.schedule($1) }),
@@ -25,11 +25,11 @@ extension Route {
             method: .put, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
                 id: "putSchedule",
-                summary: "Makes a schedule, or changes it: what is not given is as in a new one.",
+                summary: "Create or replace a schedule. Omitted fields are set to their defaults.",
                 parameters: [.schedule, .declared], body: "ScheduleDraft",
                 answers: [
-                    .init(status: 201, description: "Made.", schema: "Schedule"),
-                    .init(status: 200, description: "It was there; this is how it is now.", schema: "Schedule"),
+                    .init(status: 201, description: "The schedule was created.", schema: "Schedule"),
+                    .init(status: 200, description: "The schedule was updated.", schema: "Schedule"),
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManySchedules,
@@ -39,9 +39,9 @@ extension Route {
         Route(
             method: .delete, path: "/api/schedules/{schedule}", scope: .admin,
             operation: Operation(
-                id: "deleteSchedule", summary: "Ends a schedule. Tasks that it has submitted go on.",
+                id: "deleteSchedule", summary: "Delete a schedule. Tasks that it already submitted are not affected.",
                 parameters: [.schedule],
-                answers: [.init(status: 204, description: "It is gone.", schema: nil)],
+                answers: [.init(status: 204, description: "The schedule was deleted.", schema: nil)],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.deleteSchedule($1) }),
     ]
@@ -49,7 +49,7 @@ extension Route {
 
 extension Operation.Parameter {
     fileprivate static let schedule = Self(
-        name: "schedule", place: "path", schema: ["type": "string"], description: "The name of a schedule.")
+        name: "schedule", place: "path", schema: ["type": "string"], description: "The schedule name.")
 }
 
 extension API {
@@ -75,7 +75,7 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         guard NodeName.isValid(name) else {
-            throw Problem.invalid("schedule", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))")
+            throw Problem.invalid("schedule", "\(nameRule), got \(quoted(name))")
         }
         let now = clock()
         let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings)
@@ -107,7 +107,8 @@ extension API {
         case .done: return Response(status: .noContent)
         case .refused(let refusal): throw problem(of: refusal, request)
         case .unavailable(let reason): throw Problem.unchanged(reason)
-        case .unconfirmed(let reason): throw Problem.unavailable("\(reason); it may still be deleted", retryAfter: 2)
+        case .unconfirmed(let reason):
+            throw Problem.unavailable("\(reason); the schedule may still be deleted", retryAfter: 2)
         }
     }
 
@@ -115,19 +116,21 @@ extension API {
         switch refusal {
         case .unknownSchedule: unknownSchedule(request)
         case .tooManySchedules:
-            Problem(.tooManySchedules, "there are \(Limits.schedules) schedules: delete one before you make another")
+            Problem(
+                .tooManySchedules,
+                "the cluster has reached its limit of \(Limits.schedules) schedules; delete one first")
         case .schedulesTooLarge:
             Problem(
                 .tooManySchedules,
-                "all schedules together may take \(Limits.schedulesBytes) bytes: delete some, or make their tasks smaller"
+                "schedules are limited to \(Limits.schedulesBytes) bytes in total; delete some or make their tasks smaller"
             )
         case .invalid, .tooManyQueues, .tooManySubscriptions, .tooManyTypes, .tooManyApps, .tooManyTokens, .tokenExists:
-            .invalid("", "the schedule would break a rule; nothing was changed")
+            .invalid("", "the schedule is invalid or would exceed a limit; nothing was changed")
         }
     }
 
     private func unknownSchedule(_ request: APIRequest) -> Problem {
-        Problem(.notFound, "there is no schedule \(quoted(request.parameter))")
+        Problem(.notFound, "schedule \(quoted(request.parameter)) not found")
     }
 }
 
@@ -139,35 +142,40 @@ extension Schemas {
 
     private static let scheduledTask = described(
         submission(in: .schedule),
-        "A submission, without keys, times and dependencies; its payload may have \(Limits.scheduledPayloadBytes) bytes."
+        "The task to submit on each run. It cannot have a start time, dependencies, or an idempotency, "
+            + "ordering or deduplication key. Its payload is limited to \(Limits.scheduledPayloadBytes) bytes."
     )
 
     static let scheduleDraft: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["task"],
-        "description": "Either cron or interval is given.",
+        "description": "Set either `cron` or `interval`.",
         "properties": [
             "cron": described(
                 nullable(string),
-                "minute hour day month weekday, or with the second before them; or @daily and the like."),
+                "A cron expression (minute, hour, day, month, weekday) with an optional leading seconds field, or a macro such as @daily."
+            ),
             "interval": [
                 "type": ["number", "null"], "minimum": .integer(Limits.scheduleInterval / 1000),
                 "maximum": .integer(Limits.longestInterval / 1000),
-                "description": "Seconds between two firings, counted from the last change of the schedule.",
+                "description": "Seconds between runs, counted from the last change to the schedule.",
             ],
-            "time_zone": described(nullable(string), "Of the cron expression, such as Europe/Zurich; UTC by default."),
+            "time_zone": described(
+                nullable(string), "The time zone of the cron expression, such as Europe/Zurich. Defaults to UTC."),
             "jitter": seconds(
-                "Each firing's task starts up to so much later, as if at random.",
+                "Delay each run by a pseudorandom time of up to this many seconds.",
                 upTo: Int(Limits.scheduleJitter / 1000)),
             "overlap": described(
                 nullable(words(OverlapPolicy.allCases.map(\.name))),
-                "While a task of an earlier firing is open: skip leaves the firing out (the default), queue has its task wait, "
-                    + "replace cancels the open one."),
+                "What happens if the previous run's task is unfinished. `skip` (default) skips "
+                    + "the new run, `queue` makes it wait, and `replace` cancels the previous task."),
             "catch_up": described(
                 nullable(words(CatchUpPolicy.allCases.map(\.name))),
-                "Of firings that are over \(Limits.scheduleGrace / 1000) seconds late, since the cluster was away: none (the "
-                    + "default), the last one, or all are made up for; \(Limits.caughtUpFirings) of them and "
-                    + "\(Limits.scheduleMemory / 86_400_000) days at most."),
-            "paused": described(nullable(boolean), "It does not fire, and what would have fired is not made up for."),
+                "Which runs to make up if an outage delays them by more than \(Limits.scheduleGrace / 1000) "
+                    + "seconds: none (default), the last one, or all. Catch-up is limited "
+                    + "to \(Limits.caughtUpFirings) runs and \(Limits.scheduleMemory / 86_400_000) days."),
+            "paused": described(
+                nullable(boolean), "If true, the schedule does not run. Runs missed while it is paused are not made up."
+            ),
             "task": scheduledTask,
         ],
     ]
@@ -180,24 +188,27 @@ extension Schemas {
             told.merging([
                 "payload": [:],
                 "max_retries": described(
-                    nullable(count), "Null: as its queue says when it fires. Likewise retry, timeout."),
+                    nullable(count),
+                    "Null if the queue's setting applies at each run. The same holds for `retry` and `timeout`."),
                 "retry": nullable(retryPolicy), "timeout": nullable(number), "expires_in": nullable(number),
                 "callback_url": nullable(string),
             ]) { $1 }),
-        "version": described(count, "Rises with every change."), "created_at": time,
-        "changed_at": described(time, "What was due before does not fire any more."),
-        "next": described(array(time), "When it fires next, without jitter; empty while it is paused."),
-        "home": described(nullable(string), "The node that decides about its firings."),
+        "version": described(count, "Increases with every change."), "created_at": time,
+        "changed_at": described(
+            time, "When the schedule was last changed. Runs that were due before then are dropped."),
+        "next": described(array(time), "The upcoming run times, without jitter. Empty while the schedule is paused."),
+        "home": described(nullable(string), "The node that triggers the schedule."),
         "recent": described(
             array(
                 object([
                     "time": time, "outcome": words(["fired", "left_out"]),
                     "task_id": described(
-                        uuid, "Its task; or, if it was left out, the one that was still open."),
-                ])), "The last firings that its home knows of, the newest first."),
+                        uuid,
+                        "The task submitted by this run or, for a skipped run, the task that was still unfinished."),
+                ])), "The most recent runs known to the `home` node, newest first."),
         "missed": described(
             array(time),
-            "The last firings that nobody could decide about in time, and that are not made up for; the newest first."),
-        "problem": described(nullable(string), "Why the next firing is late, or there is none."),
+            "Recent runs that could not be triggered in time and will not be made up, newest first."),
+        "problem": described(nullable(string), "Why the next run is late, or why there is no next run."),
     ])
 }

@@ -16,7 +16,7 @@ struct APIResponder: Sendable {
         let start = clock.now
         let response = await answer(request)
         api.logger.debug(
-            "answered",
+            "handled request",
             metadata: [
                 "method": "\(request.method)", "path": "\(request.head.path)",
                 "status": "\(response.status.code)",
@@ -45,8 +45,8 @@ struct APIResponder: Sendable {
         } catch let problem as Problem {
             return problem.response
         } catch {
-            api.logger.error("a route failed", metadata: ["path": "\(request.head.path)", "error": "\(error)"])
-            return Problem(.internalError, "see the log of node \(api.service.nodeName)").response
+            api.logger.error("request handler failed", metadata: ["path": "\(request.head.path)", "error": "\(error)"])
+            return Problem(.internalError, "unexpected error; see the log of node \(api.service.nodeName)").response
         }
     }
 
@@ -54,18 +54,22 @@ struct APIResponder: Sendable {
         let path = request.head.path
         guard let (endpoint, parameter) = routes.find(path) else {
             if path == "*", request.method == .options { return Response(status: .noContent) }
-            throw Problem(.notFound, "there is nothing at \(quoted(path)); /docs tells what there is")
+            throw Problem(.notFound, "no route matches \(quoted(path)); see /docs for the available routes")
         }
         let method = request.method == .head ? .get : request.method
         if let route = endpoint[method] {
             if api.isReadOnly, method != .get {
-                throw Problem(.readOnly, "this address of \(api.service.nodeName) only answers questions")
+                throw Problem(
+                    .readOnly,
+                    "this address of \(api.service.nodeName) is read-only; send changes to the node's main HTTP address"
+                )
             }
             return try await api.answer(APIRequest(request: request, parameter: parameter, page: page), by: route)
         }
         if method == .options { return Response(status: .noContent, headers: [.allow: endpoint.allow]) }
         throw Problem(
-            .methodNotAllowed, "\(quoted(request.method.rawValue)) does not exist here, but \(endpoint.allow)",
+            .methodNotAllowed,
+            "method \(quoted(request.method.rawValue)) is not allowed for this path; allowed methods: \(endpoint.allow)",
             headers: [.allow: endpoint.allow])
     }
 }

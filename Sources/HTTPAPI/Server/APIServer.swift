@@ -51,7 +51,7 @@ public struct APIServer: Sendable {
     /// - Returns: where it listens.
     public func start() async throws(SystemError) -> Address {
         try await server.start(at: address) { [logger] error in
-            logger.warning("a client's connection could not be taken", metadata: ["reason": "\(error)"])
+            logger.warning("could not accept a client connection", metadata: ["reason": "\(error)"])
         }
     }
 

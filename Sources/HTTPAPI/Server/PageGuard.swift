@@ -45,8 +45,8 @@ struct PageGuard: Sendable {
         if isOnLoopback, !Self.isNumeric(host), Self.mayBeSite(host.lowercased()), !isTold(of: host) {
             throw Problem(
                 .misdirected,
-                "this node is for its own machine only, and Host is \(quoted(host)), which may be a web site: ask 127.0.0.1 or "
-                    + "localhost. If that is a proxy before this node, start it with --public-url http://\(quotable(host)), or https://"
+                "this node listens only on loopback and does not accept the Host \(quoted(host)); use 127.0.0.1 or "
+                    + "localhost, or, behind a proxy, start the node with --public-url http://\(quotable(host)) (or https://)"
             )
         }
         // Over a WebSocket a browser gives any page the answer.
@@ -56,7 +56,7 @@ struct PageGuard: Sendable {
         guard let origin = request.headers[.origin] else {
             // Browsers say so of forms that come without an origin.
             guard changes, request.headers[.fetchSite] == "cross-site" else { return .own }
-            throw Problem(.foreignPage, "a web page of another site may change nothing here")
+            throw Problem(.foreignPage, "cross-site browser requests are not allowed to make changes")
         }
         if request.headers[.fetchSite] == "same-origin" { return .own }
         let site = WebSite(origin)
@@ -67,11 +67,11 @@ struct PageGuard: Sendable {
         }
         guard changes else { return .foreign }
         let advice = site.map {
-            ". If that is this node behind a proxy, start it with --public-url \($0), or let the proxy pass Host on"
+            "; if this node is behind a proxy, start it with --public-url \($0) or configure the proxy to forward the Host header"
         }
         throw Problem(
             .foreignPage,
-            "a web page of \(quoted(origin)) may change nothing here, where Host is \(quoted(host)); programs send no Origin"
+            "browser requests from origin \(quoted(origin)) are not allowed to make changes on host \(quoted(host))"
                 + (advice ?? ""))
     }
 

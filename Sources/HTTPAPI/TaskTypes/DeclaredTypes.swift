@@ -26,13 +26,15 @@ extension API {
             else {
                 throw .malformedHeader(
                     .apusDeclared,
-                    "must list types of tasks of 1...\(Limits.nameBytes) bytes, none of the cluster's own, as in resize, \"3d view\""
+                    "must list task types of 1 to \(Limits.nameBytes) bytes that do not "
+                        + "start with \"\(TaskSpec.reservedTypes)\", as in resize, \"3d view\""
                 )
             }
             types.append(type)
         }
         guard types.count <= Limits.workerTypes else {
-            throw .malformedHeader(.apusDeclared, "may list \(Limits.workerTypes) types, got \(types.count)")
+            throw .malformedHeader(
+                .apusDeclared, "must list at most \(Limits.workerTypes) task types, got \(types.count)")
         }
         return types
     }
@@ -41,17 +43,19 @@ extension API {
 extension Problem {
     static let tooManyTypes = Problem(
         .tooManyTaskTypes,
-        "workers serve \(Limits.workerTypes) types of tasks in this cluster, and no others are taken: "
-            + "DELETE /api/task-types/NAME forgets one, and one that no worker has served for 30 days goes by itself")
+        "the cluster has reached its limit of \(Limits.workerTypes) task types; remove one with "
+            + "DELETE /api/task-types/NAME (types are also removed after 30 days without a worker)")
 
-    /// With the cure for those whose first worker is still to come.
+    /// Keep "Apus-Declared" in this message: without it, released Python clients assume an older node and append
+    /// different advice.
     static func unknownTypes(_ types: [String], nearest: String?) -> String {
         guard !types.contains(TaskSpec.backupType) else {
-            return "only a schedule can have the type \(TaskSpec.backupType); GET /api/export makes a backup now"
+            return
+                "task type \(TaskSpec.backupType) is only allowed in a schedule; to create a backup now, use GET /api/export"
         }
-        return "no node has a handler for \(types.map { quoted($0) }.joined(separator: ", "))"
-            + (nearest.map { ", did you mean \"\($0)\"? " } ?? ". ")
-            + "A type that is declared in code is taken before its first worker: name it in the header Apus-Declared, as "
-            + "typed calls of the libraries do"
+        let names = types.map { quoted($0) }.joined(separator: ", ")
+        let advice = "a new type, start a worker for it first or list it in the Apus-Declared header"
+        return "unknown task \(types.count == 1 ? "type" : "types") \(names); "
+            + (nearest.map { "did you mean \"\($0)\"? To submit \(advice)" } ?? "to submit \(advice)")
     }
 }

@@ -13,9 +13,11 @@ extension Route {
             operation: Operation(
                 id: "changeTaskType",
                 summary:
-                    "Changes settings of a type of tasks for the whole cluster; null takes one back. What is not named stays.",
+                    "Change a task type's settings for the whole cluster. Omitted fields are unchanged, and null resets a field.",
                 parameters: [.taskType], body: "TaskTypeChange",
-                answers: [.init(status: 200, description: "Done, as with queues.", schema: "TaskTypeSettings")],
+                answers: [
+                    .init(status: 200, description: "The new settings apply on every node.", schema: "TaskTypeSettings")
+                ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyTaskTypes,
                     .unavailable,
@@ -24,17 +26,20 @@ extension Route {
         Route(
             method: .get, path: "/api/task-types", scope: .read,
             operation: Operation(
-                id: "listTaskTypes", summary: "The types of tasks that can be submitted, and who serves them.",
-                answers: [.init(status: 200, description: "Ascending by name.", schema: "TaskTypes")]),
+                id: "listTaskTypes",
+                summary: "List the task types that can be submitted, with their settings and statistics.",
+                answers: [.init(status: 200, description: "The task types, sorted by name.", schema: "TaskTypes")]),
             handler: { try await $0.taskTypes($1) }),
         Route(
             method: .delete, path: "/api/task-types/{type}", scope: .admin,
             operation: Operation(
                 id: "forgetTaskType",
-                summary: "Forgets a type that workers have served: its tasks are refused until one serves it again.",
+                summary:
+                    "Remove a task type registered by workers. New tasks of this type are rejected until a worker serves it again.",
                 parameters: [.taskType],
                 answers: [
-                    .init(status: 204, description: "It is forgotten. Tasks of it that wait are kept.", schema: nil)
+                    .init(
+                        status: 204, description: "The task type was removed. Its waiting tasks are kept.", schema: nil)
                 ],
                 problems: [.notFound]),
             handler: { try await $0.forgetTaskType($1) }),
@@ -43,7 +48,7 @@ extension Route {
 
 extension Operation.Parameter {
     fileprivate static let taskType = Self(
-        name: "type", place: "path", schema: ["type": "string"], description: "The name of a type of tasks.")
+        name: "type", place: "path", schema: ["type": "string"], description: "The task type.")
 }
 
 extension API {
@@ -60,7 +65,10 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         guard (1...Limits.nameBytes).contains(name.utf8.count), !name.hasPrefix(TaskSpec.reservedTypes) else {
-            throw Problem.invalid("type", "must be 1...\(Limits.nameBytes) bytes, and no type of the cluster's own")
+            throw Problem.invalid(
+                "type",
+                "must be 1 to \(Limits.nameBytes) bytes long and must not start with the reserved prefix \"\(TaskSpec.reservedTypes)\""
+            )
         }
         let fields = try TypeChangeParser.parse(request.body)
         guard service.signsCallbacks || !fields.contains(where: { if case .endpoint(_?) = $0 { true } else { false } })
@@ -75,7 +83,7 @@ extension API {
     func forgetTaskType(_ request: APIRequest) async throws -> Response {
         _ = try request.query([])
         guard await service.forgetTaskType(request.parameter) else {
-            throw Problem(.notFound, "no worker has served the type \(quoted(request.parameter))")
+            throw Problem(.notFound, "task type \(quoted(request.parameter)) is not registered by any worker")
         }
         return Response(status: .noContent)
     }
@@ -89,33 +97,36 @@ extension Schemas {
     static let taskTypes = object([
         "task_types": array(
             object([
-                "name": string, "nodes": described(array(string), "Nodes that run it themselves."),
-                "workers_since": described(nullable(time), "When a worker has served it, to the hour; null: none has."),
+                "name": string, "nodes": described(array(string), "Nodes that have their own handler for this type."),
+                "workers_since": described(
+                    nullable(time), "When a worker last served this type, to the nearest hour. Null if no worker has."),
                 "declared_at": described(
-                    nullable(time), "When a client said that it is declared in code, if no worker has served it since."),
+                    nullable(time), "When a client declared this type. Null once a worker has served it."),
                 "settings": reference("TaskTypeSettings"),
                 "breakers": described(
                     array(object(["node": string, "state": words(["open", "half_open"]), "until": nullable(time)])),
-                    "Of owners whose circuit breaker for it is not closed."),
-                "running": described(count, "Attempts that run now, at nodes and workers."),
-                "recent": described(nullable(recentOfType), "Of the last minute; null: none was in use."),
+                    "The nodes whose circuit breaker for this type is open or half-open."),
+                "running": described(count, "Attempts currently running on nodes and workers."),
+                "recent": described(
+                    nullable(recentOfType), "Statistics for the last minute. Null if there was no activity."),
             ]))
     ])
 
     private static let recentOfType = object([
-        "seconds": described(number, "How long was measured."),
-        "completion_rate": described(number, "Attempts a second."), "failure_rate": number,
-        "wait": described(times, "Seconds until the first start."),
-        "run": described(times, "Seconds of attempts that completed or failed."),
+        "seconds": described(number, "Length of the measurement window, in seconds."),
+        "completion_rate": described(number, "Attempts completed per second."), "failure_rate": number,
+        "wait": described(times, "Seconds that tasks waited for their first attempt."),
+        "run": described(times, "Run time of completed and failed attempts, in seconds."),
     ])
 
-    private static let endpoint = "Nodes post its tasks to this URL, as any worker would run them."
+    private static let endpoint = "If set, nodes run tasks of this type by sending them to this URL in a POST request."
 
-    private static let concurrency = "Of the tasks that one node owns, so many run at the same time."
+    private static let concurrency =
+        "Maximum number of running tasks of this type, counted separately for the tasks that each node owns."
 
     static let taskTypeChange: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
-        "description": "What is not named stays as it is; null takes a setting back.",
+        "description": "Omitted fields are unchanged, and null resets a field.",
         "properties": [
             "endpoint": described(callbackURL, endpoint),
             "concurrency_per_node": [
@@ -125,12 +136,13 @@ extension Schemas {
             "breaker": [
                 "type": ["object", "null"], "additionalProperties": false,
                 "description":
-                    "After so many failed attempts in a row of the tasks that one node owns, none begins for so many seconds.",
+                    "Circuit breaker. After `failures` consecutive failed attempts among the tasks that a node owns, that node starts no task of this type for `rest` seconds.",
                 "properties": [
                     "failures": [
                         "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.breakerFailures)),
                     ],
-                    "rest": seconds("How long.", upTo: Int(Limits.breakerRest / 1000)),
+                    "rest": seconds(
+                        "Seconds that the circuit breaker stays open.", upTo: Int(Limits.breakerRest / 1000)),
                 ],
             ],
         ],
@@ -139,6 +151,7 @@ extension Schemas {
     static let taskTypeSettings = object([
         "endpoint": described(nullable(string), endpoint),
         "concurrency_per_node": described(nullable(count), concurrency),
-        "breaker": nullable(object(["failures": count, "rest": described(number, "Seconds.")])),
+        "breaker": nullable(
+            object(["failures": count, "rest": described(number, "Seconds that the circuit breaker stays open.")])),
     ])
 }

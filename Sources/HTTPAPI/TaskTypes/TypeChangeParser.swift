@@ -24,7 +24,7 @@ struct TypeChangeParser {
 
     private mutating func read() throws(JSONError) {
         let list = Self.names.joined(separator: ", ")
-        guard try reader.next(isObjectNamed: "an object with some of \(list)") else { return }
+        guard try reader.next(isObjectNamed: "an object with any of \(list)") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.names)
         while let (key, place) = try reader.next(&members) {
@@ -36,11 +36,11 @@ struct TypeChangeParser {
             default: fields.append(.breaker(try breaker(place)))
             }
         }
-        if members.met.isEmpty, reader.errors.isEmpty { reader.report("", "nothing to change: give some of \(list)") }
+        if members.met.isEmpty, reader.errors.isEmpty { reader.report("", "must set at least one of \(list)") }
     }
 
     private mutating func breaker(_ pointer: String) throws(JSONError) -> TypeSettings.Breaker? {
-        guard try reader.next(is: .object, pointer, "an object with failures and rest") else { return nil }
+        guard try reader.next(is: .object, pointer, "an object with \"failures\" and \"rest\"") else { return nil }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.breakerNames, at: pointer)
         var breaker = TypeSettings.Breaker(failures: 5, rest: 30_000)

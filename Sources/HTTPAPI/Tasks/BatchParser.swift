@@ -30,7 +30,8 @@ enum BatchParser {
         var items: [Item] = []
         do {
             guard try parser.peek() == .array else {
-                throw Problem.invalid("", "must be an array of tasks, or NDJSON as application/x-ndjson")
+                throw Problem.invalid(
+                    "", "the body must be a JSON array of tasks, or NDJSON with Content-Type: application/x-ndjson")
             }
             try parser.beginArray()
             var isFirst = true
@@ -45,7 +46,7 @@ enum BatchParser {
             throw problem
         } catch {
             // Nothing else is thrown above; the compiler cannot know.
-            throw Problem(.internalError, "the batch could not be read")
+            throw Problem(.internalError, "could not parse the batch")
         }
         return items
     }
@@ -80,7 +81,8 @@ enum BatchParser {
 
     private static func checkCount(_ items: [Item]) throws(Problem) {
         guard items.count < Limits.batchTasks else {
-            throw Problem(.contentTooLarge, "a batch may have \(Limits.batchTasks) tasks; nothing was accepted")
+            throw Problem(
+                .contentTooLarge, "a batch can contain at most \(Limits.batchTasks) tasks; nothing was accepted")
         }
     }
 }

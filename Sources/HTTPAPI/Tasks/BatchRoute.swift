@@ -32,7 +32,9 @@ extension API {
             specs.append(spec)
         }
         let outcomes = specs.isEmpty ? [] : await submit(specs, of: body)
-        guard outcomes.count == specs.count else { throw Problem(.internalError, "some tasks got no answer") }
+        guard outcomes.count == specs.count else {
+            throw Problem(.internalError, "the node did not confirm or reject every task in the batch")
+        }
         let document = answer(to: items, specs, outcomes)
         return json(
             document, status: document.rejected == 0 ? .accepted : Self.multiStatus, headers: retryAfter(outcomes),

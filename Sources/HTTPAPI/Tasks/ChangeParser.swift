@@ -29,7 +29,7 @@ struct ChangeParser {
             if key == "priority" { priority = try reader.priority(place) } else { try readTime(place, now) }
         }
         if priority == nil, delay == nil, reader.errors.isEmpty {
-            reader.report("", "nothing to change: give \"priority\", \"run_at\", or both")
+            reader.report("", "must set \"priority\", \"run_at\" or both")
         }
     }
 
@@ -41,7 +41,7 @@ struct ChangeParser {
         }
         guard let time = try reader.timestamp(place) else { return }
         guard time.milliseconds <= now.milliseconds + Int64(Limits.horizonSeconds) * 1000 else {
-            return reader.report(place, "must be within \(Limits.horizonSeconds) seconds from now")
+            return reader.report(place, "must be at most \(Limits.horizonSeconds) seconds in the future")
         }
         delay = UInt64(max(0, time.milliseconds - now.milliseconds))
     }

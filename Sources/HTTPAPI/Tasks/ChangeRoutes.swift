@@ -11,9 +11,9 @@ extension Route {
         Route(
             method: .patch, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .submit, patterns: .task,
             operation: Operation(
-                id: "changeTask", summary: "Changes the priority, or the time, of a task that waits.",
+                id: "changeTask", summary: "Change the priority or start time of a waiting task.",
                 parameters: [.id], body: "Change",
-                answers: [.init(status: 200, description: "The task as it is now.", schema: "Task")],
+                answers: [.init(status: 200, description: "The updated task.", schema: "Task")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
                     .alreadyFinished, .unavailable, .unconfirmed,
@@ -25,9 +25,9 @@ extension Route {
             operation: Operation(
                 id: "retryTask",
                 summary:
-                    "Begins a new run of a task that has failed, was cancelled, or has expired. Its workflow goes on.",
+                    "Retry a failed, cancelled or expired task. Retrying a step also resumes its workflow.",
                 parameters: [.id], body: "TaskRetry", isBodyOptional: true,
-                answers: [.init(status: 200, description: "The task: pending, in its new run.", schema: "Task")],
+                answers: [.init(status: 200, description: "The task, pending in a new run.", schema: "Task")],
                 problems: [
                     .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .olderMember,
@@ -37,15 +37,16 @@ extension Route {
             method: .get, path: "/api/tasks/{id}/events", aliases: ["/tasks/{id}/events"], scope: .task,
             patterns: .task,
             operation: Operation(
-                id: "getTaskEvents", summary: "What has happened to a task: every transition, with its time and node.",
-                parameters: [.id], answers: [.init(status: 200, description: "In order.", schema: "Events")],
+                id: "getTaskEvents", summary: "List a task's state transitions, with the time and node of each.",
+                parameters: [.id],
+                answers: [.init(status: 200, description: "The transitions, oldest first.", schema: "Events")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.events($1) }),
         Route(
             method: .get, path: "/api/tasks/{id}/why", aliases: ["/tasks/{id}/why"], scope: .task, patterns: .task,
             operation: Operation(
-                id: "explainTask", summary: "Why a task does not run.", parameters: [.id],
-                answers: [.init(status: 200, description: "The reason.", schema: "Why")],
+                id: "explainTask", summary: "Explain why a task is not running.", parameters: [.id],
+                answers: [.init(status: 200, description: "The reason, and what blocks the task.", schema: "Why")],
                 problems: [.notFound, .invalidInput]),
             handler: { try await $0.why($1) }),
     ]
@@ -79,10 +80,12 @@ extension API {
         switch await service.task(id, wait: nil) {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
             throw Problem.invalid(
-                "/payload", "a task of the type \(task.spec.type) keeps its payload: retry it without one")
+                "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
         case .found(let task) where task.spec.isWorkflow:
             throw Problem.invalid(
-                "/payload", "\(id) is a workflow: give its steps new payloads at /api/workflows/\(id)/retry")
+                "/payload",
+                "cannot be changed because \(id) is a workflow; set the payloads of its steps with POST /api/workflows/\(id)/retry"
+            )
         case .found(let task): if let problem = await objection(to: task.spec) { throw problem }
         case .unavailable(let reason): throw Problem.unavailable(reason)
         case .archived, .unknown, .expired: break
@@ -90,7 +93,7 @@ extension API {
     }
 
     func carryOut(_ wish: TaskChange, for id: TaskID) async throws -> Response {
-        let ended = "task \(id) has ended, and no ledger keeps it any more: submit it again"
+        let ended = "task \(id) has finished and is no longer stored on any node; submit it again"
         let gone = wish == .purge ? goneLetter(id) : Problem(.alreadyFinished, ended, id: id)
         switch try await ask(about: id, gone: gone, { try await service.carryOut(wish, for: id) }) {
         case .done(let task?): return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
@@ -100,48 +103,54 @@ extension API {
     }
 
     private func problem(of decision: TaskChangeDecision, _ task: TaskSnapshot?, _ id: TaskID) -> Problem {
-        let status = task?.status.name ?? "not there"
+        let status = task?.status.name ?? "unknown"
         switch decision {
         case .running:
-            return Problem(.wrongState, "task \(id) is processing: only one that waits can be changed", id: id)
+            return Problem(.wrongState, "task \(id) is running; only a waiting task can be changed", id: id)
         case .ended:
-            return Problem(.alreadyFinished, "task \(id) is \(status): only one that waits can be changed", id: id)
+            return Problem(
+                .alreadyFinished, "task \(id) has status \(status); only a waiting task can be changed", id: id)
         case .notEnded:
             return Problem(
-                .wrongState, "task \(id) is \(status): it has not ended. PATCH its run_at to start it earlier", id: id)
+                .wrongState, "task \(id) has not finished (status \(status)); to start it sooner, change its run_at",
+                id: id)
         case .completed:
             return Problem(
-                .alreadyFinished, "task \(id) has completed: to have it run again, submit it again", id: id)
-        case .noLetter: return Problem(.wrongState, "task \(id) is \(status): it is no dead letter", id: id)
+                .alreadyFinished, "task \(id) has completed; to run it again, submit a new task", id: id)
+        case .noLetter: return Problem(.wrongState, "task \(id) is not a dead letter (status \(status))", id: id)
         case .inWorkflow:
             return Problem(
                 .wrongState,
-                "task \(id) is a workflow, or a step that cannot be changed without its workflow: retry or cancel the workflow",
+                "task \(id) is a workflow, or a step that cannot be changed on its own; retry or cancel the workflow instead",
                 id: id)
         case .wouldExpire:
             return Problem(
-                .invalidInput, "/run_at: task \(id) would expire before it may start",
-                errors: [ProblemDocument.Item(pointer: "/run_at", detail: "it would expire before it may start")],
+                .invalidInput, "/run_at: must be before the expiration time of task \(id)",
+                errors: [
+                    ProblemDocument.Item(pointer: "/run_at", detail: "must be before the expiration time of task \(id)")
+                ],
                 id: id)
         case .full:
             return Problem(
-                .full, "the node that owns task \(id) has no room for another open task", id: id,
+                .full, "the node that owns task \(id) has no capacity for another unfinished task; try again later",
+                id: id,
                 headers: [.retryAfter: "1"])
         case .compensated:
             let remedy = task?.spec.saga == .outerWorkflow ? "retry the outer workflow" : "submit the workflow again"
             return Problem(
                 .wrongState,
-                "task \(id) cannot run alone, because compensations may have undone the steps before it: \(remedy)",
+                "task \(id) cannot be retried on its own, because compensations may have undone earlier steps; \(remedy)",
                 id: id)
         case .superseded:
             let successor =
                 task?.spec.isSignal == true
                 ? "a newer task represents its signal"
                 : task?.spec.unique != nil
-                    ? "a newer submission with its unique key has replaced it" : "its workflow has been retried since"
+                    ? "a newer submission with the same deduplication key replaced it"
+                    : "its workflow has since been retried"
             return Problem(.wrongState, "task \(id) is obsolete: \(successor)", id: id)
         case .done, .unknown, .unsettled, .needsNoAnswer, .early, .beyondMending, .noSuchFailure, .storageFull:
-            return Problem.unavailable("task \(id) is changing: try again")
+            return Problem.unavailable("task \(id) is changing state; try again")
         }
     }
 
@@ -149,20 +158,23 @@ extension API {
 
     /// `GET /api/tasks/{id}?at=`
     func get(_ id: TaskID, at text: String, mayWait: Bool) async throws -> Response {
-        guard mayWait else { throw Problem.invalid("?wait", "nothing is left to wait for at an earlier time") }
+        guard mayWait else { throw Problem.invalid("?wait", "cannot be combined with the \"at\" parameter") }
         // A plus sign that was not escaped has become a space.
         guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
             throw Problem.invalid(
-                "?at", "must be a date and time of RFC 3339, such as \(clock().rfc3339), got \(quoted(text))")
+                "?at", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
         }
-        guard time <= clock() else { throw Problem.invalid("?at", "must not lie ahead; it is \(clock().rfc3339) now") }
+        guard time <= clock() else {
+            throw Problem.invalid("?at", "must not be in the future; the current time is \(clock().rfc3339)")
+        }
         switch try await ask(about: id, gone: goneHistory(id), { try await service.task(id, at: time) }) {
         case .found(let task): return json(TaskDocument(task), reserving: 1024 + task.spec.payload.count)
         case .notAccepted(let first):
-            throw Problem(.notFound, "task \(id) was accepted at \(first.rfc3339), later than that", id: id)
+            throw Problem(
+                .notFound, "task \(id) did not exist at that time; it was accepted at \(first.rfc3339)", id: id)
         case .notKept(let since):
             throw Problem(
-                .resultExpired, "the history of task \(id) is kept from \(since.rfc3339) on only", id: id)
+                .resultExpired, "the history of task \(id) only goes back to \(since.rfc3339)", id: id)
         }
     }
 
@@ -177,7 +189,7 @@ extension API {
     private func goneHistory(_ id: TaskID) -> Problem {
         Problem(
             .resultExpired,
-            "task \(id) ended long ago: no ledger keeps its history any more. What is left is at /api/tasks/\(id)",
+            "the history of task \(id) is no longer stored; see /api/tasks/\(id) for its final state",
             id: id)
     }
 
@@ -190,7 +202,7 @@ extension API {
         } catch {
             switch error {
             case .archived, .expired:
-                let detail = "it ended long ago: /api/tasks/\(id) shows what is left"
+                let detail = "The task has finished. See /api/tasks/\(id) for its final state."
                 return json(WhyDocument(id, Explanation(reason: .ended, detail: detail)))
             case .unknown: throw unknownTask(id)
             // The very thing that is asked for.

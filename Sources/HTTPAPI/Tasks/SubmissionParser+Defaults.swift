@@ -11,7 +11,7 @@ extension SubmissionParser {
         var parser = SubmissionParser(
             JSONPullParser(bytes), now: now, key: nil, settings: nil, errorLimit: APILimits.reportedErrors)
         let names = defaultNames.joined(separator: ", ")
-        guard try parser.reader.next(isObjectNamed: "an object with some of \(names)") else {
+        guard try parser.reader.next(isObjectNamed: "an object with any of \(names)") else {
             return parser.reader.errors
         }
         try parser.reader.parser.beginObject()

@@ -5,7 +5,7 @@ import ApusTaskLedger
 /// The tasks that a submitted one waits for.
 extension SubmissionParser {
     mutating func readDependsOn(_ pointer: String) throws(JSONError) {
-        guard try reader.next(is: .array, pointer, "an array of task ids") else { return }
+        guard try reader.next(is: .array, pointer, "an array of task IDs") else { return }
         try reader.parser.beginArray()
         var isFirst = true
         var position = 0
@@ -16,33 +16,33 @@ extension SubmissionParser {
             guard position <= Limits.dependencies else {
                 try reader.parser.skipValue()
                 if position == Limits.dependencies + 1 {
-                    reader.report(pointer, "must name at most \(Limits.dependencies) tasks")
+                    reader.report(pointer, "must list at most \(Limits.dependencies) tasks")
                 }
                 continue
             }
             guard try reader.parser.peek() != .null else {
                 try reader.parser.skipValue()
-                reader.report(entry, "must be the id of a task, got null")
+                reader.report(entry, "must be a task ID, got null")
                 continue
             }
             if try reader.parser.peek() == .object {
                 guard let name = try reader.signalParent(entry) else { continue }
                 if spec.signals.contains(where: { $0.name == name }) {
-                    reader.report(entry, "given twice")
+                    reader.report(entry, "must not appear more than once")
                 } else {
                     spec.depend(onSignal: name)
                 }
                 continue
             }
-            guard let text = try reader.string(entry, "the id of a task") else { continue }
+            guard let text = try reader.string(entry, "a task ID") else { continue }
             if let id = TaskID(text) {
                 if spec.dependencies.parents.contains(id) {
-                    reader.report(entry, "given twice")
+                    reader.report(entry, "must not appear more than once")
                 } else {
                     spec.dependencies.parents.append(id)
                 }
             } else {
-                reader.report(entry, "must be the id of a task (a UUID), got \(quoted(text))")
+                reader.report(entry, "must be a task ID (a UUID), got \(quoted(text))")
             }
         }
     }
@@ -52,7 +52,7 @@ extension SubmissionParser {
         guard spec.dependencies.isEmpty else { return }
         let isMet = reader.errors.contains { $0.pointer.hasPrefix("/depends_on") }
         if policyGiven, !isMet {
-            reader.report("/on_dependency_failure", "\"depends_on\" names no task: leave it out, or name some")
+            reader.report("/on_dependency_failure", "requires at least one task in \"depends_on\"")
         }
         spec.dependencies = .none
     }
@@ -71,7 +71,7 @@ extension FieldReader {
 
     /// The name of a signal.
     mutating func signal(_ pointer: String) throws(JSONError) -> String? {
-        guard let name = try string(pointer, "the name of a signal", orNull: false) else { return nil }
+        guard let name = try string(pointer, "a signal name", orNull: false) else { return nil }
         guard Self.isSignal(name) else {
             report(pointer, "\(Self.signalRule), got \(quoted(name))")
             return nil
@@ -79,7 +79,7 @@ extension FieldReader {
         return name
     }
 
-    static let signalRule = "must be 1...\(Limits.signalBytes) bytes without control characters"
+    static let signalRule = "must be 1 to \(Limits.signalBytes) bytes long, without control characters"
 
     static func isSignal(_ name: String) -> Bool {
         (1...Limits.signalBytes).contains(name.utf8.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }

@@ -20,7 +20,7 @@ extension FieldReader {
             fields.value.key = key
             return fields
         }
-        guard try next(is: .object, pointer, "a key, or an object with \"key\"") else { return nil }
+        guard try next(is: .object, pointer, "a string or an object with \"key\"") else { return nil }
         let errorsBefore = errors.count
         try parser.beginObject()
         var members = Members(of: ["key", "on_repeat", "until", "at_most", "size", "align"], at: pointer)
@@ -41,7 +41,7 @@ extension FieldReader {
             (fields.value.size != nil, "size", .append), (fields.align != nil, "align", .append),
         ]
         for member in given where member.isGiven && member.mode != fields.value.onRepeat {
-            report("\(pointer)/\(member.name)", "is only for \"on_repeat\": \"\(member.mode.name)\"")
+            report("\(pointer)/\(member.name)", "requires \"on_repeat\": \"\(member.mode.name)\"")
         }
         return errors.count == errorsBefore ? fields : nil
     }
@@ -58,14 +58,15 @@ extension SubmissionParser {
     /// Makes the task's lane of its queue, its type and its key.
     mutating func settle(_ fields: UniqueFields) {
         for field in [TaskField.orderingKey, .dependsOn] where isNamed(field) {
-            reader.report("/unique", "\"\(field.rawValue)\" is given too: a task that takes others in cannot have it")
+            reader.report("/unique", "cannot be combined with \"\(field.rawValue)\"")
         }
         var unique = fields.value
         guard let key = filled(unique.key) else { return }
         unique.key = key
         if let align = fields.align {
             if isNamed(.delay) || isNamed(.runAt) {
-                reader.report("/unique/align", "says when the task starts: leave \"delay\" and \"run_at\" out")
+                reader.report(
+                    "/unique/align", "cannot be combined with \"delay\" or \"run_at\", because it sets the start time")
             }
             let time = UInt64(clamping: now.milliseconds)
             spec.delay = align - time % align
@@ -73,13 +74,14 @@ extension SubmissionParser {
             if let expiry = spec.expiry, expiry > 0, expiry <= spec.delay {
                 reader.report(
                     expiresAt == nil ? "/expires_in" : "/expires_at",
-                    "it would expire before its window of \"align\" ends")
+                    "must be later than the end of the \"align\" window")
             }
         }
         if let limit = unique.atMost { spec.delay = min(spec.delay, limit) }
         if unique.onRepeat == .append {
             guard spec.payload.count + 2 <= Limits.payloadBytes else {
-                return reader.report("/payload", "must be at most \(Limits.payloadBytes - 2) bytes to fit an array")
+                return reader.report(
+                    "/payload", "must be at most \(Limits.payloadBytes - 2) bytes with \"on_repeat\": \"append\"")
             }
             spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
         }
@@ -101,13 +103,14 @@ extension SubmissionParser {
             return value
         }
         if let missing {
-            reader.report("/unique/key", "names \(quoted(missing)), which the task does not have")
+            reader.report("/unique/key", "refers to \(quoted(missing)), which is not a field of the payload")
             return nil
         }
         var parser = JSONPullParser(json ?? [])
         // Dropped: the template gives JSON, or nothing when it is too long.
         guard let text = try? parser.string(), (2...Limits.keyBytes + 1).contains(text.utf8.count) else {
-            reader.report("/unique/key", "must be 1...\(Limits.keyBytes) bytes with the values of the payload")
+            reader.report(
+                "/unique/key", "must be 1 to \(Limits.keyBytes) bytes long after payload values are substituted")
             return nil
         }
         return String(decoding: text.utf8.dropFirst(), as: UTF8.self)
@@ -117,11 +120,13 @@ extension SubmissionParser {
 extension Schemas {
     private static let uniqueKey: JSONValue = [
         "type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.keyBytes)),
-        "description": "One among those of the same queue and type. {{payload.NAME}} stands for that value.",
+        "description":
+            "The deduplication key, scoped to the queue and task type. {{payload.NAME}} is replaced by that field of the payload.",
     ]
 
     static let unique: JSONValue = [
-        "description": "A task with the same key that has not begun takes this request in.",
+        "description":
+            "Deduplication. If a task with the same key has not started yet, this submission is merged into it.",
         "anyOf": [
             uniqueKey, ["type": "null"],
             [
@@ -130,20 +135,26 @@ extension Schemas {
                     "key": uniqueKey,
                     "on_repeat": described(
                         nullable(words(Uniqueness.Repeat.allCases.map(\.name))),
-                        "keep (the default): the first stays. replace: the latest payload and delay count. append: the "
-                            + "payloads gather in an array."),
+                        "How a duplicate is merged. `keep` (default) keeps the first submission. `replace` "
+                            + "uses the latest payload and delay. `append` collects the payloads in an array."),
                     "until": [
                         "description":
-                            "Of keep: the key counts until the task starts, or ends, or for so many seconds.",
-                        "anyOf": [words(["start", "end"]), seconds("A period.", upTo: Limits.horizonSeconds)],
+                            "With `keep`: deduplicate until the task starts (`start`), until it finishes (`end`), or for a number of seconds.",
+                        "anyOf": [
+                            words(["start", "end"]),
+                            seconds("The deduplication period in seconds.", upTo: Limits.horizonSeconds),
+                        ],
                     ],
                     "at_most": seconds(
-                        "Of replace: nothing puts the task off for longer.", upTo: Limits.horizonSeconds),
+                        "With `replace`: the maximum number of seconds by which duplicates can postpone the task.",
+                        upTo: Limits.horizonSeconds),
                     "size": [
                         "type": ["integer", "null"], "minimum": 2, "maximum": .integer(Int64(Limits.gatheredPayloads)),
-                        "description": "Of append: with so many payloads it starts.",
+                        "description": "With `append`: start the task as soon as it has this many payloads.",
                     ],
-                    "align": seconds("Of append: tumbling windows of this length.", upTo: Limits.timeoutSeconds),
+                    "align": seconds(
+                        "With `append`: collect payloads in tumbling windows of this many seconds.",
+                        upTo: Limits.timeoutSeconds),
                 ],
             ],
         ],

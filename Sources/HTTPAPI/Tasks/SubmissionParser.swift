@@ -85,7 +85,7 @@ struct SubmissionParser {
         let kind = try reader.parser.peek()
         guard kind == .object else {
             try reader.parser.skipValue()
-            reader.report("", "must be an object with a \"task_type\", got \(kind.name)")
+            reader.report("", "must be an object with \"task_type\", got \(kind.name)")
             return .invalid(reader.errors)
         }
         try reader.parser.beginObject()
@@ -110,7 +110,7 @@ struct SubmissionParser {
             return reader.report(
                 pointer,
                 earlier.name == key
-                    ? "given twice" : "\"\(earlier.name)\" and \"\(key)\" are the same field: give one of them")
+                    ? "must not appear more than once" : "is an alias of \"\(earlier.name)\"; set only one of them")
         }
         met.append((field, key))
         if isScheduled, !field.isAllowed(in: .schedule) {
@@ -118,7 +118,7 @@ struct SubmissionParser {
             try reader.parser.skipValue()
             if kind != .null {
                 reader.report(
-                    pointer, "the task of a schedule cannot have it: each firing is a task of its own, at its time")
+                    pointer, "is not allowed in a schedule's task")
             }
             return
         }
@@ -143,7 +143,7 @@ struct SubmissionParser {
         }
         guard (1...Limits.nameBytes).contains(type.utf8.count), !hasControls else {
             return reader.report(
-                pointer, "must be 1...\(Limits.nameBytes) bytes without control characters, got \(quoted(type))")
+                pointer, "must be 1 to \(Limits.nameBytes) bytes long, without control characters, got \(quoted(type))")
         }
         guard
             !type.hasPrefix(TaskSpec.reservedTypes) || TaskSpec.submittableTypes.contains(type)
@@ -151,7 +151,7 @@ struct SubmissionParser {
         else {
             return reader.report(
                 pointer,
-                "types that begin with \"\(TaskSpec.reservedTypes)\" are the cluster's own, got \(quoted(type))")
+                "must not start with the reserved prefix \"\(TaskSpec.reservedTypes)\", got \(quoted(type))")
         }
         spec.type = type
     }
@@ -179,11 +179,11 @@ struct SubmissionParser {
             }
             guard let value = try reader.string(entry) else { continue }
             if !(1...Limits.metadataKeyBytes).contains(key.utf8.count) {
-                reader.report(entry, "the key must be 1...\(Limits.metadataKeyBytes) bytes, got \(key.utf8.count)")
+                reader.report(entry, "must have a key of 1 to \(Limits.metadataKeyBytes) bytes, got \(key.utf8.count)")
             } else if value.utf8.count > Limits.metadataValueBytes {
                 reader.report(entry, "must be at most \(Limits.metadataValueBytes) bytes, got \(value.utf8.count)")
             } else if spec.metadata.contains(where: { $0.key == key }) {
-                reader.report(entry, "given twice")
+                reader.report(entry, "must not appear more than once")
             } else {
                 spec.metadata.append(TaskSpec.Label(key: key, value: value))
             }
@@ -191,7 +191,9 @@ struct SubmissionParser {
         spec.metadata.sort { $0.key < $1.key }
     }
 
-    static func mustBeLater(than now: Timestamp) -> String { "must be in the future; it is \(now.rfc3339) now" }
+    static func mustBeLater(than now: Timestamp) -> String {
+        "must be in the future; the current time is \(now.rfc3339)"
+    }
 
     // MARK: Fields that depend on each other
 
@@ -216,16 +218,22 @@ struct SubmissionParser {
     /// What the cluster's own types need, and cannot have.
     private mutating func checkOwnType() {
         if spec.isWait {
-            if isScheduled { reader.report("/task_type", "a schedule cannot have it: nobody would complete its tasks") }
+            if isScheduled { reader.report("/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
             for field in [TaskField.delay, .runAt, .orderingKey, .unique] where isNamed(field) {
-                reader.report("/\(field.rawValue)", "a task that a client completes cannot have it")
+                reader.report("/\(field.rawValue)", "is not allowed for a task of type \(TaskSpec.waitType)")
             }
             if isNamed(.expiresAt), !spec.dependencies.isEmpty {
-                reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
+                reader.report(
+                    "/expires_at",
+                    "is not allowed for an \(TaskSpec.waitType) task with dependencies; use expires_in, which counts from when they finish"
+                )
             }
         } else if spec.type == TaskSpec.nestedType {
             if spec.delivery == .atMostOnce {
-                reader.report("/delivery", "a task that waits for a workflow starts twice")
+                reader.report(
+                    "/delivery",
+                    "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
+                )
             }
             for error in WorkflowParser.errors(inNested: spec.payload, now: now, settings: settings) {
                 reader.report("/payload" + error.pointer, error.detail)
@@ -239,14 +247,14 @@ struct SubmissionParser {
             reader.report("/task_type", "is required")
         }
         checkDependencies(policyGiven: wasGiven(.onDependencyFailure))
-        if wasGiven(.delay), runAt != nil { reader.report("/run_at", "\"delay\" is given too: give one of them") }
+        if wasGiven(.delay), runAt != nil { reader.report("/run_at", "cannot be combined with \"delay\"") }
         if wasGiven(.expiresIn), expiresAt != nil {
-            reader.report("/expires_at", "\"expires_in\" is given too: give one of them")
+            reader.report("/expires_at", "cannot be combined with \"expires_in\"")
         }
         let horizon = now.milliseconds + Int64(Limits.horizonSeconds) * 1000
         if let runAt {
             if runAt.milliseconds > horizon {
-                reader.report("/run_at", "must be within \(Limits.horizonSeconds) seconds from now")
+                reader.report("/run_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
             } else {
                 spec.delay = UInt64(max(0, runAt.milliseconds - now.milliseconds))
             }
@@ -259,13 +267,13 @@ struct SubmissionParser {
             } else if expiresAt <= now {
                 reader.report("/expires_at", Self.mustBeLater(than: now))
             } else if expiresAt.milliseconds > horizon {
-                reader.report("/expires_at", "must be within \(Limits.horizonSeconds) seconds from now")
+                reader.report("/expires_at", "must be at most \(Limits.horizonSeconds) seconds in the future")
             } else {
                 spec.expiry = UInt64(expiresAt.milliseconds - now.milliseconds)
             }
         }
         if let expiry = spec.expiry, expiry <= spec.delay {
-            reader.report(expiresAt == nil ? "/expires_in" : "/expires_at", "it would expire before it may start")
+            reader.report(expiresAt == nil ? "/expires_in" : "/expires_at", "must be later than the task's start time")
         }
     }
 }

@@ -67,8 +67,8 @@ extension Schemas {
     /// As clients send it.
     static func sent(_ field: TaskField) -> JSONValue {
         switch field {
-        case .taskType: described(name, "Which handler runs it. Also: name, type.")
-        case .payload: ["description": "Any JSON, kept byte for byte, up to 1 MiB. Also: data."]
+        case .taskType: described(name, "The task type, which selects the handler. Aliases: `name`, `type`.")
+        case .payload: ["description": "Any JSON value up to 1 MiB, stored byte for byte. Alias: `data`."]
         case .priority: priority.with("default", .integer(Int64(plain.priority.rawValue)))
         case .queue:
             [
@@ -80,13 +80,18 @@ extension Schemas {
                 "default": .integer(Int64(plain.retry.maxRetries)),
             ]
         case .retry: retry
-        case .timeout: seconds("What one attempt may take.", upTo: Limits.timeoutSeconds)
-        case .delay: seconds("Not started before.", upTo: Limits.horizonSeconds)
-        case .runAt: described(nullable(time), "Not started before; instead of delay.")
-        case .expiresIn: seconds("Not started after.", upTo: Limits.horizonSeconds)
-        case .expiresAt: described(nullable(time), "Not started after; instead of expires_in.")
+        case .timeout: seconds("Time limit for each attempt, in seconds.", upTo: Limits.timeoutSeconds)
+        case .delay: seconds("Seconds to wait before the task can start.", upTo: Limits.horizonSeconds)
+        case .runAt:
+            described(nullable(time), "The earliest time at which the task can start. An alternative to `delay`.")
+        case .expiresIn:
+            seconds("The task expires if it has not started within this many seconds.", upTo: Limits.horizonSeconds)
+        case .expiresAt:
+            described(
+                nullable(time), "The task expires if it has not started by this time. An alternative to `expires_in`.")
         case .delivery: nullable(words(TaskSpec.Delivery.allCases.map(\.name)))
-        case .resultTTL: seconds("How long the outcome is kept.", upTo: Limits.horizonSeconds)
+        case .resultTTL:
+            seconds("Seconds to keep the result or error after the task finishes.", upTo: Limits.horizonSeconds)
         case .metadata:
             [
                 "type": ["object", "null"], "additionalProperties": string,
@@ -95,28 +100,35 @@ extension Schemas {
         case .idempotencyKey:
             described(
                 key,
-                "Accepted once under this key: the same request is answered with the same task, another one refused.")
+                "Makes the submission safe to repeat. The same request with this "
+                    + "key returns the original task; a different request is rejected.")
         case .idempotencyWindow:
             seconds(
-                "How long the key is bound, from when the task may start; a day if it is not given.",
+                "Seconds to remember the idempotency key, counted from the task's earliest start time. Defaults to one day.",
                 upTo: Limits.horizonSeconds)
         case .orderingKey:
-            described(key, "Tasks of one key run one at a time, in the order of their acceptance.")
+            described(
+                key, "Tasks with the same ordering key run one at a time, in the order in which they were accepted.")
         case .fairnessKey:
-            text("Keys take turns within their queue and priority.", upTo: Limits.fairnessKeyBytes)
+            text(
+                "Tasks with the same queue and priority are started round-robin across fairness keys.",
+                upTo: Limits.fairnessKeyBytes)
         case .dependsOn:
             [
                 "type": ["array", "null"], "items": ["anyOf": [uuid, signalParent]],
                 "maxItems": .integer(Int64(Limits.dependencies)), "uniqueItems": true,
-                "description": "Ids of tasks that have to end first, and signals: it is blocked until then.",
+                "description":
+                    "Task IDs and signals to wait for. The task is blocked until those tasks have finished and those signals have been sent.",
             ]
         case .onDependencyFailure:
             described(
                 nullable(words(TaskDependencies.FailurePolicy.allCases.map(\.name))),
-                "What it does when one of them does not complete: fail (the default) or be cancelled, at once, or run when all have ended."
+                "What happens to this task if a dependency does not complete. `fail` (default) and "
+                    + "`cancel` apply immediately; `run` starts it once all dependencies have finished."
             )
         case .callbackURL: callbackURL
-        case .submittedBy: text("Who submitted it.", upTo: Limits.submitterBytes)
+        case .submittedBy:
+            text("Who submitted the task. Defaults to the name of the API token.", upTo: Limits.submitterBytes)
         case .unique: unique
         }
     }
@@ -144,7 +156,7 @@ extension SubmissionParser {
         case .queue:
             guard let queue = try reader.string(pointer) else { return }
             guard NodeName.isValid(queue) else {
-                return reader.report(pointer, "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(queue))")
+                return reader.report(pointer, "\(nameRule), got \(quoted(queue))")
             }
             spec.queue = queue
         case .maxRetries:

@@ -14,14 +14,14 @@ extension API {
         var query = TaskQuery(queue: try name("queue", parameters), taskType: try name("task_type", parameters))
         if let name = parameters["schedule"] {
             guard NodeName.isValid(name) else {
-                throw Problem.invalid("?schedule", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))")
+                throw Problem.invalid("?schedule", "\(nameRule), got \(quoted(name))")
             }
             query.schedule = name
         }
         for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
             guard let status = TaskStatus(name: name) else {
                 let names = TaskStatus.allCases.map(\.name).joined(separator: ", ")
-                throw Problem.invalid("?status", "must be some of \(names), got \(quoted(name))")
+                throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
             }
             query.statuses.insert(status)
         }
@@ -48,15 +48,15 @@ extension API {
         query.text = text == "" ? nil : text
         query.readsPayloads = try value("in", "payload") { $0 == "payload" ? query.text != nil : nil } ?? false
         query.ids =
-            try value("ids", "up to \(Limits.listedIDs) ids of tasks, separated by commas") { text -> [TaskID]? in
+            try value("ids", "at most \(Limits.listedIDs) comma-separated task IDs") { text -> [TaskID]? in
                 let parts = text.split(separator: ",", omittingEmptySubsequences: false)
                 let ids = parts.compactMap { TaskID($0) }
                 return ids.count == parts.count && ids.count <= Limits.listedIDs ? ids : nil
             } ?? []
         let reasons = WaitReason.allCases.map(\.name).joined(separator: ", ")
         query.waiting = try value("waiting", "one of \(reasons)") { WaitReason(name: $0) }
-        query.workflow = try value("workflow", "the id of a workflow (a UUID)") { TaskID($0) }
-        query.group = try value("group", "the id of a group of errors (8 hexadecimal digits)") { ErrorGroupID($0) }
+        query.workflow = try value("workflow", "a workflow ID (a UUID)") { TaskID($0) }
+        query.group = try value("group", "an error group ID (8 hexadecimal digits)") { ErrorGroupID($0) }
     }
 
     /// Of a queue, or of a type. One that no task can have is a mistake.
@@ -72,7 +72,7 @@ extension API {
             guard (1...Limits.metadataKeyBytes).contains(key.utf8.count) else {
                 throw Problem.invalid(
                     "?" + Self.metadataPrefix,
-                    "must be followed by a key of 1...\(Limits.metadataKeyBytes) bytes, such as metadata.customer=7")
+                    "must be followed by a key of 1 to \(Limits.metadataKeyBytes) bytes, as in metadata.customer=7")
             }
             guard value.utf8.count <= Limits.metadataValueBytes else {
                 throw Problem.invalid("?\(name)", "must be at most \(Limits.metadataValueBytes) bytes")
@@ -81,7 +81,7 @@ extension API {
         }
         guard query.labels.count <= Limits.metadataEntries else {
             throw Problem.invalid(
-                "?" + Self.metadataPrefix, "can be given \(Limits.metadataEntries) times: no task has more metadata")
+                "?" + Self.metadataPrefix, "must not appear more than \(Limits.metadataEntries) times")
         }
     }
 
@@ -101,7 +101,7 @@ extension API {
         // A plus sign that was not escaped may have become a space.
         guard let time = Timestamp(rfc3339: text) ?? Timestamp(rfc3339: text.replacing(" ", with: "+")) else {
             throw Problem.invalid(
-                "?\(name)", "must be a date and time of RFC 3339, such as \(clock().rfc3339), got \(quoted(text))")
+                "?\(name)", "must be an RFC 3339 timestamp such as \(clock().rfc3339), got \(quoted(text))")
         }
         return time
     }
@@ -112,7 +112,7 @@ extension API {
             statuses: [.failed], queue: try name("queue", parameters), taskType: try name("task_type", parameters))
         if let age = parameters["age"] {
             guard let seconds = Double(age), (0...Double(Limits.horizonSeconds)).contains(seconds) else {
-                throw Problem.invalid("?age", "must be 0...\(Limits.horizonSeconds) seconds, got \(quoted(age))")
+                throw Problem.invalid("?age", "must be from 0 to \(Limits.horizonSeconds) seconds, got \(quoted(age))")
             }
             query.age = .milliseconds(Int64((seconds * 1000).rounded()))
         }

@@ -11,15 +11,18 @@ extension Route {
         Route(
             method: .post, path: "/api/tasks", aliases: ["/tasks"], scope: .submit, patterns: .own,
             operation: Operation(
-                id: "submitTask", summary: "Submits a task. It is durable when the answer is sent.",
+                id: "submitTask", summary: "Submit a task. The task is stored durably before the response is sent.",
                 parameters: [.wait, .prefer, .idempotencyKey, .traceParent, .declared], body: "Submission",
                 answers: [
-                    .init(status: 202, description: "Accepted; Location tells where it is.", schema: "Accepted"),
+                    .init(
+                        status: 202, description: "The task was accepted. The Location header has its URL.",
+                        schema: "Accepted"),
                     .init(
                         status: 200,
                         description:
-                            "It ended while the client waited; or it was accepted before, for the same request "
-                            + "under the same idempotency key (Idempotent-Replayed: true).", schema: "Submitted"),
+                            "The task finished while the client waited, or the request repeats an "
+                            + "earlier one with the same idempotency key (Idempotent-Replayed: true).",
+                        schema: "Submitted"),
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
@@ -29,36 +32,40 @@ extension Route {
         Route(
             method: .get, path: "/api/tasks", aliases: ["/tasks"], scope: .read, patterns: .filter,
             operation: Operation(
-                id: "listTasks", summary: "Tasks of the whole cluster, newest first, without payload and result.",
+                id: "listTasks", summary: "List tasks across the cluster, newest first, without payloads and results.",
                 parameters: taskFilters(among: TaskStatus.allCases) + [.ids] + Operation.Parameter.page(of: "Tasks"),
-                answers: [.init(status: 200, description: "A page.", schema: "TaskList")], problems: [.invalidInput]),
+                answers: [.init(status: 200, description: "A page of tasks.", schema: "TaskList")],
+                problems: [.invalidInput]),
             handler: { try await $0.list($1) }),
         Route(
             method: .delete, path: "/api/tasks", aliases: ["/tasks"], scope: .admin,
             operation: Operation(
                 id: "cancelTasks",
                 summary:
-                    "Cancels all open tasks that fit, the newest first, and asks those that run to stop; or says how many there are.",
+                    "Cancel all unfinished tasks that match a filter, newest first. Running tasks are asked to stop.",
                 parameters: taskFilters(among: TaskStatus.allCases.filter { !$0.isFinal }) + [
                     .query(
-                        "all", ["type": "boolean", "const": true], "All open tasks: instead of any filter."),
-                    .query("dry_run", ["type": "boolean", "const": true], "Only counts them."),
+                        "all", ["type": "boolean", "const": true],
+                        "Cancel all unfinished tasks. Cannot be combined with a filter."),
+                    .query(
+                        "dry_run", ["type": "boolean", "const": true],
+                        "Count the matching tasks without cancelling them."),
                     .query(
                         "cursor", ["type": "string", "format": "uuid"],
-                        "next_cursor of the answer before: goes on where that ended."),
+                        "The `next_cursor` of the previous response, to continue where that request stopped."),
                 ],
-                answers: [.init(status: 200, description: "How many there were.", schema: "Cancelled")],
+                answers: [.init(status: 200, description: "The number of affected tasks.", schema: "Cancelled")],
                 problems: [.invalidInput]),
             handler: { try await $0.cancelAll($1) }),
         Route(
             method: .post, path: "/api/tasks/batch", aliases: ["/tasks/batch"], scope: .submit, patterns: .own,
             operation: Operation(
                 id: "submitBatch",
-                summary: "Submits up to \(Limits.batchTasks) tasks, each accepted or refused on its own.",
+                summary: "Submit up to \(Limits.batchTasks) tasks. Each is accepted or rejected individually.",
                 parameters: [.traceParent, .declared], body: "Batch", takesLines: true,
                 answers: [
-                    .init(status: 202, description: "All were accepted.", schema: "BatchResult"),
-                    .init(status: 207, description: "Some were refused.", schema: "BatchResult"),
+                    .init(status: 202, description: "All tasks were accepted.", schema: "BatchResult"),
+                    .init(status: 207, description: "At least one task was rejected.", schema: "BatchResult"),
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
@@ -68,7 +75,7 @@ extension Route {
         Route(
             method: .get, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .task, patterns: .own,
             operation: Operation(
-                id: "getTask", summary: "One task, from whichever node has it.",
+                id: "getTask", summary: "Get a task, optionally waiting for it to finish.",
                 parameters: [.id, .wait, .at, .prefer],
                 answers: [.init(status: 200, description: "The task.", schema: "Task")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
@@ -76,11 +83,13 @@ extension Route {
         Route(
             method: .delete, path: "/api/tasks/{id}", aliases: ["/tasks/{id}"], scope: .submit, patterns: .task,
             operation: Operation(
-                id: "cancelTask", summary: "Cancels a task that waits, and asks one that runs to stop.",
+                id: "cancelTask", summary: "Cancel a task. A running task is asked to stop.",
                 parameters: [.id],
                 answers: [
-                    .init(status: 200, description: "It will not run.", schema: "Task"),
-                    .init(status: 202, description: "It runs; its executor was asked to stop it.", schema: "Task"),
+                    .init(status: 200, description: "The task was cancelled.", schema: "Task"),
+                    .init(
+                        status: 202, description: "The task is running, and its worker was asked to stop it.",
+                        schema: "Task"),
                 ],
                 problems: [.notFound, .alreadyFinished, .unavailable]),
             handler: { try await $0.cancel($1) }),
@@ -90,14 +99,14 @@ extension Route {
         [
             .query(
                 "status", ["type": "array", "items": Schemas.words(statuses.map(\.name)), "minItems": 1],
-                "Only tasks in one of these, separated by commas."),
-            .query("queue", ["type": "string"], "Only tasks of this queue."),
+                "Only tasks with one of these comma-separated statuses. `running` is an alias of `processing`."),
+            .query("queue", ["type": "string"], "Only tasks in this queue."),
             .query("task_type", ["type": "string"], "Only tasks of this type."),
-            .query("schedule", ["type": "string"], "Only tasks of this schedule."),
+            .query("schedule", ["type": "string"], "Only tasks submitted by this schedule."),
             .metadata, .text,
-            .query("in", Schemas.words(["payload"]), "`text` is looked for in payloads, too."),
-            .query("waiting", Schemas.waitReason, "Only tasks that wait for this reason."),
-            .query("workflow", Schemas.uuid, "Only tasks of this workflow."), .group,
+            .query("in", Schemas.words(["payload"]), "Also search for `text` in payloads."),
+            .query("waiting", Schemas.waitReason, "Only tasks that are waiting for this reason."),
+            .query("workflow", Schemas.uuid, "Only tasks in this workflow."), .group,
             .query("created_after", Schemas.time, "Only tasks that were submitted then or later."),
             .query("created_before", Schemas.time, "Only tasks that were submitted earlier."),
         ]
@@ -107,24 +116,27 @@ extension Route {
 extension Operation.Parameter {
     static let text = query(
         "text", Schemas.searchedText,
-        "Only tasks with this in their type, queue, id, error, metadata, workflow, keys or submitter, in either case.")
+        "Only tasks whose type, queue, ID, error, metadata, workflow, keys or submitter contain this string (case-insensitive)."
+    )
     static let group = query(
-        "group", Schemas.errorGroup, "Only tasks whose last error is of this group of /api/errors.")
+        "group", Schemas.errorGroup, "Only tasks whose last error belongs to this error group (see /api/errors).")
     fileprivate static let ids = query(
         "ids", ["type": "array", "items": Schemas.uuid, "minItems": 1, "maxItems": .integer(Int64(Limits.listedIDs))],
-        "Only these, separated by commas. They are looked up, and nothing is searched.")
+        "Only tasks with these comma-separated IDs. This is a direct lookup, so it is faster than a search.")
     fileprivate static let wait = Self(
         name: "wait", place: "query", schema: ["type": "number", "minimum": 0, "maximum": 60],
-        description: "Seconds to wait for the end of the task.")
+        description: "Wait up to this many seconds for the task to finish.")
     fileprivate static let at = Self(
         name: "at", place: "query", schema: ["type": "string", "format": "date-time"],
-        description: "The state at this time, rebuilt from the history; node is null. Not together with wait.")
+        description: "Return the task as it was at this time, reconstructed from its "
+            + "history, with `node` set to null. Cannot be combined with `wait`.")
     fileprivate static let prefer = Self(
         name: "Prefer", place: "header", schema: ["type": "string", "examples": ["wait=20"]],
-        description: "wait=SECONDS of RFC 7240, at most 60; the answer's Preference-Applied tells what was applied.")
+        description: "`wait=SECONDS` (RFC 7240) waits up to 60 seconds for the task to "
+            + "finish. The Preference-Applied response header has the value used.")
     fileprivate static let metadata = Self(
         name: "metadata.KEY", place: "query", schema: ["type": "string"],
-        description: "Only tasks with this value under KEY in their metadata. Several keys have to fit all.")
+        description: "Only tasks whose metadata has this value for KEY. If several keys are given, all must match.")
 }
 
 extension API {
@@ -142,7 +154,7 @@ extension API {
         let outcomes = await submit([spec], of: request.body)
         guard case .accepted(let accepted) = outcomes.first else {
             guard case .refused(let refusal) = outcomes.first else {
-                throw Problem(.internalError, "the task got no answer")
+                throw Problem(.internalError, "the node did not confirm or reject the task")
             }
             throw problem(of: refusal, taskType: spec.type)
         }
@@ -185,7 +197,8 @@ extension API {
         guard var key = request.headers[.idempotencyKey] else { return nil }
         if key.utf8.count >= 2, key.hasPrefix("\""), key.hasSuffix("\"") { key = String(key.dropFirst().dropLast()) }
         guard (1...Limits.keyBytes).contains(key.utf8.count) else {
-            throw Problem.invalid("Idempotency-Key", "must be 1...\(Limits.keyBytes) bytes, got \(key.utf8.count)")
+            throw Problem.invalid(
+                "Idempotency-Key", "must be 1 to \(Limits.keyBytes) bytes long, got \(key.utf8.count)")
         }
         return key
     }
@@ -208,7 +221,7 @@ extension API {
     func refuseIdempotencyKey(_ request: APIRequest) throws(Problem) {
         guard request.headers[.idempotencyKey] == nil else {
             throw Problem.invalid(
-                "Idempotency-Key", "is for one task: give each task of the batch its own \"idempotency_key\"")
+                "Idempotency-Key", "is not allowed on a batch; set \"idempotency_key\" on each task instead")
         }
     }
 
@@ -216,60 +229,64 @@ extension API {
         switch refusal {
         case .full(let retryAfter):
             Problem(
-                .full, "no node has room for more tasks; try again in \(retryAfter) seconds",
+                .full, "no node has capacity for more tasks; try again in \(retryAfter)s",
                 headers: [.retryAfter: String(retryAfter)])
         case .keysFull(let home, let retryAfter):
             Problem(
                 .full,
-                "\(home), which decides about this idempotency key, has no room to remember more keys; try again in "
-                    + "\(retryAfter) seconds. A shorter \"idempotency_window\" frees them sooner, and a greater "
-                    + "--max-queued-bytes gives them more room", headers: [.retryAfter: String(retryAfter)])
+                "\(home) is responsible for this idempotency key and has no capacity for more keys; try "
+                    + "again in \(retryAfter)s, use a shorter \"idempotency_window\", or raise --max-queued-bytes",
+                headers: [.retryAfter: String(retryAfter)])
         case .diskFull(let disks):
             Problem(
                 .diskFull,
-                "no node has room on its disk for more tasks; free space in "
-                    + disks.map { "\($0.folder) of \($0.node)" }.joined(separator: ", ")
-                    + ": the cluster takes tasks again by itself. What it has taken is safe and goes on")
+                "no node has disk space for more tasks; free up space in "
+                    + disks.map { "\($0.folder) on \($0.node)" }.joined(separator: ", ")
+                    + "; accepted tasks are safe and keep running, and submissions resume automatically")
         case .queueFull(let queue, let limit, let retryAfter):
             Problem(
                 .full,
-                "the queue \(quoted(queue)) may hold \(limit.text), and no node has room for more of them; try again "
-                    + "in \(retryAfter) seconds", headers: [.retryAfter: String(retryAfter)])
+                "queue \(quoted(queue)) is full\(limit.text); try again in \(retryAfter)s",
+                headers: [.retryAfter: String(retryAfter)])
         case .unavailable(let reason): .unavailable(reason)
         case .unknownNestedType(let type, let nearest): .unknownTaskType(type, nearest: nearest, at: "/payload")
         case .unknownTaskType(let nearest): .unknownTaskType(taskType, nearest: nearest, at: "/task_type")
         case .unknownParents(let positions):
             Problem(
-                .invalidInput, "it depends on tasks that do not exist; nothing was accepted",
+                .invalidInput, "the task depends on tasks that do not exist; nothing was accepted",
                 errors: positions.map { position in
                     ProblemDocument.Item(
                         pointer: "/depends_on/\(position)",
-                        detail: "there is no such task, or it ended and its result_ttl is over")
+                        detail: "refers to a task that does not exist or whose result_ttl has passed")
                 })
         // Its id would let him see a task that may be somebody else's.
         case .keyConflict where confined != nil || caller?.token.scopes.implied.contains(.read) == false:
             Problem(
                 .keyConflict,
-                "this idempotency key was used for another request, or with another token; nothing was accepted. Use a new "
-                    + "key for a new task")
+                "this idempotency key was already used for a different request or with "
+                    + "another API token; use a new key for a new task; nothing was accepted")
         case .keyConflict(let id):
             Problem(
                 .keyConflict,
-                "this idempotency key was used for another request: task \(id); nothing was accepted. Use a new key for "
-                    + "a new task", id: id, headers: [.location: "/api/tasks/\(id)"])
+                "this idempotency key was already used for a different request "
+                    + "(task \(id)); use a new key for a new task; nothing was accepted", id: id,
+                headers: [.location: "/api/tasks/\(id)"])
         case .callbackUnsigned: .callbackUnsigned
         case .olderMember(let node):
-            Problem(.olderMember, "\(node) runs a version that cannot read this: upgrade it first; nothing was done")
+            Problem(
+                .olderMember,
+                "\(node) runs an older version that does not support this request; upgrade it first; nothing was changed"
+            )
         case .late: .invalid("/expires_at", SubmissionParser.mustBeLater(than: clock()))
         case .keyPending:
             Problem(
                 .keyPending,
-                "a request with this idempotency key may just be accepted; send the same request again in a second",
+                "another request with this idempotency key is still in progress; send the same request again in 1s",
                 headers: [.retryAfter: "1"])
         case .unconfirmed(let id):
             Problem(
                 .unconfirmed,
-                "the node that decides did not answer in time; ask for /api/tasks/\(id) before trying again",
+                "the task's owner did not respond in time, so the task may have been accepted; check /api/tasks/\(id) before resubmitting",
                 id: id, headers: [.location: "/api/tasks/\(id)"])
         }
     }
@@ -295,7 +312,7 @@ extension API {
         case .expired:
             throw Problem(
                 .resultExpired,
-                "task \(id) has ended, and is not kept any more: its result_ttl is over, or it was purged, or had to make room",
+                "task \(id) has finished and is no longer stored; its result_ttl passed, or it was purged or evicted",
                 id: id)
         case .unavailable(let reason): throw Problem.unavailable(reason)
         }
@@ -348,8 +365,8 @@ extension API {
             try parser.finish()
         } catch {
             logger.error(
-                "the registry keeps what is not JSON", metadata: ["task": "\(id)", "offset": "\(error.offset)"])
-            throw Problem(.internalError, "the registry's document of task \(id) is damaged", id: id)
+                "task record in Redis is not valid JSON", metadata: ["task": "\(id)", "offset": "\(error.offset)"])
+            throw Problem(.internalError, "the record of task \(id) in Redis is corrupt", id: id)
         }
         return json(RawJSON(document), headers: headers, reserving: document.count)
     }
@@ -371,19 +388,21 @@ extension API {
             Self.taskFilters + ["in", "cursor", "all", "dry_run"], andAnyAfter: Self.metadataPrefix)
         let isAll = try flag("all", parameters)
         let isFiltered = parameters.keys.contains { Self.taskFilters.contains($0) || $0.hasPrefix(Self.metadataPrefix) }
-        if isAll, isFiltered { throw Problem.invalid("?all", "cannot be given together with a filter") }
+        if isAll, isFiltered { throw Problem.invalid("?all", "cannot be combined with a filter") }
         guard isAll || isFiltered else {
             throw Problem.invalid(
                 "?all",
-                "must be true to cancel all open tasks; else say which, by \(Self.taskFilters.joined(separator: ", "))")
+                "must be true to cancel all unfinished tasks; otherwise filter by \(Self.taskFilters.joined(separator: ", "))"
+            )
         }
         // An empty text fits all tasks.
         guard parameters["text"] != "" else {
-            throw Problem.invalid("?text", "must not be empty: say all=true for all")
+            throw Problem.invalid("?text", "must not be empty; use all=true to cancel all unfinished tasks")
         }
         var query = try taskQuery(parameters)
         if let status = query.statuses.first(where: \.isFinal) {
-            throw Problem.invalid("?status", "must be one of open tasks: \(status.name) ones have ended")
+            throw Problem.invalid(
+                "?status", "cannot include \(status.name), because only unfinished tasks can be cancelled")
         }
         let isTrial = try flag("dry_run", parameters)
         // Looking takes no time, and one answer has to have all: parts of several nodes could overlap.
@@ -394,7 +413,7 @@ extension API {
     func flag(_ name: String, _ parameters: [String: String]) throws(Problem) -> Bool {
         guard let text = parameters[name] else { return false }
         guard text == "true" else {
-            throw Problem.invalid("?\(name)", "must be true, or be left out, got \(quoted(text))")
+            throw Problem.invalid("?\(name)", "must be true or omitted, got \(quoted(text))")
         }
         return true
     }
@@ -402,13 +421,14 @@ extension API {
     func readPage(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
         if let limit = parameters["limit"] {
             guard let limit = Int(limit), (1...Limits.pageTasks).contains(limit) else {
-                throw Problem.invalid("?limit", "must be 1...\(Limits.pageTasks), got \(quoted(limit))")
+                throw Problem.invalid(
+                    "?limit", "must be an integer from 1 to \(Limits.pageTasks), got \(quoted(limit))")
             }
             query.limit = limit
         }
         if let cursor = parameters["cursor"] {
             guard let id = TaskID(cursor) else {
-                throw Problem.invalid("?cursor", "must be the next_cursor of an earlier page, got \(quoted(cursor))")
+                throw Problem.invalid("?cursor", "must be the next_cursor of a previous page, got \(quoted(cursor))")
             }
             query.before = id
         }
@@ -418,19 +438,22 @@ extension API {
     func cancel(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         try await requireWorkflowWithinPatterns(of: id)
-        let gone = Problem(.alreadyFinished, "task \(id) has ended: nothing is left to cancel", id: id)
+        let gone = Problem(.alreadyFinished, "task \(id) has already finished and cannot be cancelled", id: id)
         switch try await ask(about: id, gone: gone, { try await service.cancel(id) }) {
         case .cancelled(let task): return json(TaskDocument(task), reserving: size(of: task))
         case .requested(let task): return json(TaskDocument(task), status: .accepted, reserving: size(of: task))
         case .finished(let task):
-            throw Problem(.alreadyFinished, "task \(id) is \(task.status.name): nothing is left to cancel", id: id)
+            throw Problem(
+                .alreadyFinished,
+                "task \(id) has already finished (status \(task.status.name)) and cannot be cancelled", id: id)
         }
     }
 }
 
 extension QueueBounds {
     fileprivate var text: String {
-        let parts = [length.map { "\($0) open tasks" }, bytes.map { "\($0) bytes of open tasks" }].compactMap { $0 }
-        return parts.isEmpty ? "no more tasks" : parts.joined(separator: " and ")
+        let tasks = length.map { $0 == 1 ? "1 unfinished task" : "\($0) unfinished tasks" }
+        let parts = [tasks, bytes.map { "\($0) bytes" }].compactMap { $0 }
+        return parts.isEmpty ? "" : " (limit: \(parts.joined(separator: " and ")))"
     }
 }

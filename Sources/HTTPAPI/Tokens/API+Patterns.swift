@@ -23,7 +23,7 @@ extension API {
         case .own: break
         case .refusal:
             if route.scope == .watch || route.scope == .any { break }
-            throw .outside(token, "this is about tasks of all queues and types")
+            throw .outside(token, "this route covers all queues and task types")
         case .task: try await requireWithinPatterns(try taskID(request))
         case .lease: if let lease = WorkerLease(request.parameter) { try await requireWithinPatterns([lease]) }
         case .filter: try requireWithinPatterns(filter: try request.query([], andAnyAfter: ""))
@@ -33,10 +33,10 @@ extension API {
     func requireWithinPatterns(filter query: [String: String]) throws(Problem) {
         guard let token = confined else { return }
         guard query["queue"].map(token.covers(queue:)) ?? token.queues.isEmpty else {
-            throw .outside(token, "?queue has to name one of its queues")
+            throw .outside(token, "?queue must be set to one of those queues")
         }
         guard query["task_type"].map(token.covers(type:)) ?? token.types.isEmpty else {
-            throw .outside(token, "?task_type has to name one of its types")
+            throw .outside(token, "?task_type must be set to one of those types")
         }
     }
 
@@ -100,7 +100,7 @@ extension API {
             case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
             }
         }
-        throw .outside(token, "this would affect steps of the task's workflow that may be outside of these")
+        throw .outside(token, "this request could affect other steps of the task's workflow")
     }
 
     /// Of leases whose tasks this node has handed out itself, it needs to ask nobody.
@@ -131,10 +131,12 @@ extension API {
     /// Why the caller may not submit this; nil: he may. A task is given the results of those that it depends on, so they count.
     func objection(to spec: TaskSpec) async -> Problem? {
         guard let token = confined else { return nil }
-        guard token.covers(queue: spec.queue) else { return .outside(token, "the queue is \(quoted(spec.queue))") }
-        guard token.covers(type: spec.type) else { return .outside(token, "the type is \(quoted(spec.type))") }
+        guard token.covers(queue: spec.queue) else {
+            return .outside(token, "this task is in queue \(quoted(spec.queue))")
+        }
+        guard token.covers(type: spec.type) else { return .outside(token, "this task has type \(quoted(spec.type))") }
         guard spec.type != TaskSpec.nestedType, spec.signals.isEmpty else {
-            return .outside(token, "workflows and signals are about tasks of all queues and types")
+            return .outside(token, "workflows and signals require an unrestricted token")
         }
         var hidden: [Int] = []
         for (position, parent) in spec.dependencies.parents.enumerated() {
@@ -155,7 +157,8 @@ extension API {
             guard case .waits(let suspension) = entry.outcome else { continue }
             for awaited in suspension.awaited {
                 if awaited.signal == nil, try await isWithinPatterns(awaited.id) == true { continue }
-                let problem = Problem.outside(token, "it waits for a signal, or for a task that is not among these")
+                let problem = Problem.outside(
+                    token, "the task tried to wait for a signal or for a task outside that restriction")
                 checked[place].outcome = .failed(
                     TaskFailure(type: "cannot_wait", message: problem.document.detail, isRetryable: false))
                 break
@@ -166,20 +169,22 @@ extension API {
 
     func requireWithinPatterns(types: [String]) throws(Problem) {
         guard let token = confined, let type = types.first(where: { !token.covers(type: $0) }) else { return }
-        throw .outside(token, "the type \(quoted(type)) is named")
+        throw .outside(token, "the request names task type \(quoted(type))")
     }
 
     func requireWithinPatterns(_ wish: LeaseRequest) throws(Problem) {
         guard let token = confined else { return }
         try requireWithinPatterns(types: wish.taskTypes)
         if let queue = wish.queues.first(where: { !token.covers(queue: $0) }) {
-            throw .outside(token, "the queue \(quoted(queue)) is named")
+            throw .outside(token, "the request names queue \(quoted(queue))")
         }
         guard wish.limit > 0 else { return }
         guard !wish.queues.isEmpty || token.queues.isEmpty else {
-            throw .outside(token, "the worker asks for tasks of all queues: let it name its own")
+            throw .outside(token, "the worker must list its queues instead of requesting all of them")
         }
-        guard !wish.taskTypes.isEmpty || token.types.isEmpty else { throw .outside(token, "the worker names no type") }
+        guard !wish.taskTypes.isEmpty || token.types.isEmpty else {
+            throw .outside(token, "the worker must list its task types")
+        }
     }
 }
 
@@ -221,9 +226,12 @@ final class HandedOut: Sendable {
 
 extension Problem {
     fileprivate static func outside(_ token: TokenSettings, _ reason: String) -> Problem {
-        let parts = [("queues", token.queues), ("types", token.types)].filter { !$0.1.isEmpty }
-        let own = parts.map { "the \($0.0) \($0.1.joined(separator: ", "))" }.joined(separator: " and ")
-        return Problem(.forbidden, "the token \(token.name) is for \(own), and \(reason)")
+        let parts = [("queue", token.queues), ("task type", token.types)].filter { !$0.1.isEmpty }
+        let allowed = parts.map { noun, names in
+            "\(noun)\(names.count == 1 ? "" : "s") \(names.joined(separator: ", "))"
+        }
+        return Problem(
+            .forbidden, "token \(token.name) is restricted to \(allowed.joined(separator: " and ")); \(reason)")
     }
 }
 

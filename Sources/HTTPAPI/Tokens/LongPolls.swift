@@ -29,7 +29,7 @@ final class LongPolls: Sendable {
         }
         guard hasRoom else {
             throw .tooMany(
-                "\(Limits.longPollsOfToken) requests of the token \(caller.token.name) wait at this node already: ask another one"
+                "token \(caller.token.name) already has \(Limits.longPollsOfToken) long polls open on this node; try another node"
             )
         }
         if isFirst { Task.detached { await self.watch(hasEnded) } }

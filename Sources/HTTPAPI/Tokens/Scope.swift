@@ -1,6 +1,6 @@
 import ApusViews
 
-/// Who may ask a route. The table in `Security.md` of the manual has all routes, and a test compares it.
+/// The permission that a route requires.
 enum Scope: String, CaseIterable, Sendable {
     /// Everybody, also without a token.
     case none

@@ -93,14 +93,15 @@ public final class TokenGate: Sendable {
         if known == nil, !isSure, !isRoot, Caller.isWhole(text) { throw .unsure(service.nodeName) }
         let host = request.client.host ?? ""
         guard state.withLock({ $0.wrongTokens.count(host, upTo: Limits.wrongTokens, at: now) }) else {
-            throw .tooMany("more than \(Limits.wrongTokens) wrong tokens a second have come from this address")
+            throw .tooMany(
+                "this address has sent more than \(Limits.wrongTokens) invalid tokens per second; try again later")
         }
         if let known { throw .expired(known) }
-        guard Caller.isWhole(text) else { throw .unauthorized("this token is cut or mistyped: copy it again") }
+        guard Caller.isWhole(text) else { throw .unauthorized("this token is truncated or mistyped; copy it again") }
         throw .unauthorized(
             isRoot
-                ? "this is the operator's token of a cluster key that \(service.nodeName) does not have"
-                : "this token was revoked, or is one of another cluster")
+                ? "this operator token is derived from a cluster key that \(service.nodeName) does not have"
+                : "this token was revoked or belongs to another cluster")
     }
 
     /// Who has a token for another cluster in his environment is not kept from one that has none.
@@ -116,7 +117,9 @@ public final class TokenGate: Sendable {
         guard let rate = token.rate else { return }
         let now = clock()
         guard state.withLock({ $0.requests.count(token.name, upTo: Int(rate), at: now) }) else {
-            throw .tooMany("the token \(token.name) may ask each node \(rate) times a second")
+            throw .tooMany(
+                "token \(token.name) is limited to \(rate) \(rate == 1 ? "request" : "requests") per second on each node"
+            )
         }
     }
 
@@ -136,7 +139,7 @@ public final class TokenGate: Sendable {
             caller.isRoot
             ? state.withLock { $0.roots.contains(token.digest) }
             : service.tokenRules?.token(withDigest: token.digest) != nil
-        guard isKnown else { return .unauthorized("the token \(token.name) was revoked") }
+        guard isKnown else { return .unauthorized("token \(token.name) was revoked") }
         return token.hasExpired(at: clock()) ? .expired(token) : nil
     }
 
@@ -154,24 +157,24 @@ extension Problem {
 
     fileprivate static func withoutToken(at node: NodeName) -> Problem {
         .unauthorized(
-            "\(node) wants a token, as Authorization: Bearer apus_...; the libraries and the command line take it from "
-                + "APUS_TOKEN, and `apus token add` makes one")
+            "\(node) requires an API token; send Authorization: Bearer apus_..., or set "
+                + "APUS_TOKEN for the CLI and client libraries; create a token with `apus tokens create`")
     }
 
     fileprivate static func expired(_ token: TokenSettings) -> Problem {
-        .unauthorized("the token \(token.name) has expired at \(token.expiresAt?.rfc3339 ?? "")")
+        .unauthorized("token \(token.name) expired at \(token.expiresAt?.rfc3339 ?? "")")
     }
 
     fileprivate static func unsure(_ node: NodeName) -> Problem {
         .unavailable(
-            "\(node) reaches no majority of the voters, so it cannot tell whether this token holds: ask another node. The "
-                + "operator's token, which is made of the cluster key, always does")
+            "\(node) cannot reach a quorum, so it cannot verify this token; try "
+                + "another node, or use the operator token derived from the cluster key")
     }
 
     static func withoutScope(_ token: TokenSettings, _ scope: Scope) -> Problem {
         Problem(
             .forbidden,
-            "this takes the scope \(scope.text), and the token \(token.name) has \(token.scopes.names.joined(separator: ", "))"
+            "this request requires the \(scope.text) scope; token \(token.name) has only \(token.scopes.names.joined(separator: ", "))"
         )
     }
 

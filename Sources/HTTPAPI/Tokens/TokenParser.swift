@@ -34,22 +34,24 @@ struct TokenParser {
                 let names = try texts(place, "one of \(scopes)") { TokenScopes.all.names.contains($0) }
                 for (name, scope) in TokenScopes.named where names.contains(name) { token.scopes.insert(scope) }
             case "queues":
-                token.queues = try texts(place, "the name of a queue, or its beginning and *, as in mail.*") {
+                token.queues = try texts(place, "a queue name, or a prefix followed by * such as mail.*") {
                     $0 == "*" || TokenSettings.isPattern($0) && NodeName.isValid(String($0.prefix { $0 != "*" }))
                 }
             case "types":
-                token.types = try texts(place, "a type of tasks, or its beginning and *", TokenSettings.isPattern)
+                token.types = try texts(place, "a task type, or a prefix followed by *", TokenSettings.isPattern)
             case "rate": token.rate = try reader.whole(place, in: 1...Int(Limits.tokenRate)).map { UInt32($0) }
             default:
                 let life = try reader.seconds(place, upTo: Limits.tokenSeconds, allowsZero: false)
                 if let life { token.expiresAt = token.createdAt + .milliseconds(Int64(life)) }
             }
         }
-        if token.scopes.isEmpty, reader.errors.isEmpty { reader.report("/scopes", "is required: some of \(scopes)") }
+        if token.scopes.isEmpty, reader.errors.isEmpty {
+            reader.report("/scopes", "must list at least one of \(scopes)")
+        }
         if token.scopes.contains(.admin), token.hasPatterns {
             reader.report(
                 token.queues.isEmpty ? "/types" : "/queues",
-                "cannot be given with the scope admin, which may make tokens without patterns")
+                "cannot be combined with the admin scope, because an admin can create unrestricted tokens")
         }
     }
 

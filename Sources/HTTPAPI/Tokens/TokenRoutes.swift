@@ -11,16 +11,20 @@ extension Route {
         Route(
             method: .get, path: "/api/tokens", scope: .admin,
             operation: Operation(
-                id: "listTokens", summary: "All tokens, without their secrets, and whether the cluster requires them.",
-                answers: [.init(status: 200, description: "Ascending by name.", schema: "Tokens")],
+                id: "listTokens",
+                summary: "List API tokens, without their secrets, and show whether the cluster requires them.",
+                answers: [.init(status: 200, description: "The tokens, sorted by name.", schema: "Tokens")],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.tokens($1) }),
         Route(
             method: .post, path: "/api/tokens/{name}", scope: .admin,
             operation: Operation(
-                id: "addToken", summary: "Makes a token. It holds at every node when the answer comes.",
+                id: "addToken",
+                summary: "Create an API token. It is valid on every node by the time the response is sent.",
                 parameters: [.name], body: "TokenDraft",
-                answers: [.init(status: 201, description: "The token: it is shown this once.", schema: "NewToken")],
+                answers: [
+                    .init(status: 201, description: "The new token. Its secret is shown only once.", schema: "NewToken")
+                ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyTokens,
                     .tokenExists,
@@ -30,43 +34,46 @@ extension Route {
         Route(
             method: .delete, path: "/api/tokens/{name}", scope: .admin,
             operation: Operation(
-                id: "revokeToken", summary: "Revokes a token. It holds at no node when the answer comes.",
-                parameters: [.name], answers: [.init(status: 204, description: "It is gone.", schema: nil)],
+                id: "revokeToken", summary: "Revoke an API token. No node accepts it after the response is sent.",
+                parameters: [.name], answers: [.init(status: 204, description: "The token was revoked.", schema: nil)],
                 problems: [.invalidInput, .notFound, .notPossible, .unavailable]),
             handler: { try await $0.revokeToken($1) }),
         Route(
             method: .get, path: "/api/access", scope: .admin,
             operation: Operation(
-                id: "getAccess", summary: "Who has asked any node without a token in the last hour.",
-                answers: [.init(status: 200, description: "Their addresses.", schema: "Access")],
+                id: "getAccess", summary: "List clients that sent requests without a token in the last hour.",
+                answers: [.init(status: 200, description: "The clients' addresses.", schema: "Access")],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.access($1) }),
         Route(
             method: .post, path: "/api/access/require", scope: .admin,
             operation: Operation(
-                id: "requireTokens", summary: "Every node that listens beyond its machine wants a token from now on.",
-                answers: [.init(status: 200, description: "They do.", schema: "Tokens")],
+                id: "requireTokens",
+                summary: "Require an API token on every node that listens on a non-loopback address.",
+                answers: [.init(status: 200, description: "Tokens are now required.", schema: "Tokens")],
                 problems: [.invalidInput, .notPossible, .olderMember, .unavailable]),
             handler: { try await $0.requireTokens(true, $1) }),
         Route(
             method: .post, path: "/api/access/relax", scope: .admin,
             operation: Operation(
-                id: "relaxTokens", summary: "Nodes answer without a token again. The tokens are kept.",
-                answers: [.init(status: 200, description: "They do.", schema: "Tokens")],
+                id: "relaxTokens", summary: "Allow unauthenticated requests again. Existing tokens are kept.",
+                answers: [.init(status: 200, description: "Tokens are no longer required.", schema: "Tokens")],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.requireTokens(false, $1) }),
         Route(
             method: .get, path: "/api/whoami", scope: .any,
             operation: Operation(
-                id: "getCaller", summary: "What the token of this request allows.",
-                answers: [.init(status: 200, description: "Its name and its scopes.", schema: "Caller")]),
+                id: "getCaller", summary: "Get the permissions of the token used for this request.",
+                answers: [
+                    .init(status: 200, description: "The token's name, scopes and restrictions.", schema: "Caller")
+                ]),
             handler: { api, _ in api.json(CallerDocument(api.caller?.token)) }),
     ]
 }
 
 extension Operation.Parameter {
     fileprivate static let name = Self(
-        name: "name", place: "path", schema: ["type": "string"], description: "The name of a token.")
+        name: "name", place: "path", schema: ["type": "string"], description: "The token name.")
 }
 
 extension API {
@@ -99,9 +106,9 @@ extension API {
         {
             throw Problem(
                 .notPossible,
-                "\(name) is the last token with the scope admin, tokens are required, and \(service.nodeName) has no "
-                    + "cluster key, so nobody could change the cluster afterwards. Add another one first: apus token add "
-                    + "NAME --scopes admin; nothing was changed")
+                "\(name) is the last admin token and \(service.nodeName) has no cluster key, so revoking it would "
+                    + "lock out all administrators; first run `apus tokens create NAME --scopes admin`; nothing was changed"
+            )
         }
         try await requireMembersThatKnowTokens()
         // Also if it is gone here: an earlier revocation may not hold everywhere yet.
@@ -109,7 +116,7 @@ extension API {
         guard before.token(name) != nil else {
             let nearest = nearestName(to: name, among: before.tokens.map(\.name))
             throw Problem(
-                .notFound, "there is no token \(quoted(name))" + (nearest.map { ", did you mean \"\($0)\"?" } ?? ""))
+                .notFound, "token \(quoted(name)) not found" + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""))
         }
         return Response(status: .noContent)
     }
@@ -117,13 +124,14 @@ extension API {
     private func tokenName(_ request: APIRequest) throws(Problem) -> String {
         let name = request.parameter
         guard !name.hasPrefix(Caller.prefix) else {
-            throw .invalid("name", "must be the name of a token, not the token: mailer for apus_mailer_...")
+            throw .invalid("name", "must be the token's name, not its secret; for apus_mailer_..., use mailer")
         }
         guard NodeName.isValid(name) else {
-            throw .invalid("name", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))")
+            throw .invalid("name", "\(nameRule), got \(quoted(name))")
         }
         guard name != Caller.rootName else {
-            throw .invalid("name", "root is the operator's token, which is made of the cluster key and changes with it")
+            throw .invalid(
+                "name", "cannot be root, which is reserved for the operator token derived from the cluster key")
         }
         return name
     }
@@ -145,8 +153,9 @@ extension API {
         guard !isRequired || hasAdmin || gate?.hasRoot == true else {
             throw Problem(
                 .notPossible,
-                "nobody could change the cluster afterwards: \(service.nodeName) has no cluster key, and no token has the scope "
-                    + "admin. Make one first: apus token add operator --scopes admin; nothing was changed")
+                "there is no admin token and \(service.nodeName) has no cluster key, so requiring tokens would lock "
+                    + "out all administrators; first run `apus tokens create operator --scopes admin`; nothing was changed"
+            )
         }
         try await requireMembersThatKnowTokens()
         return json(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
@@ -165,8 +174,9 @@ extension API {
         case .tooOld(let node):
             throw Problem(
                 .olderMember,
-                "\(node) runs a version that does not know tokens: upgrade the nodes first; nothing was changed")
-        case .silent(let node): throw .unchanged("\(node) does not answer, and has to be asked whether it knows tokens")
+                "\(node) runs an older version that does not support API tokens; upgrade it first; nothing was changed")
+        case .silent(let node):
+            throw .unchanged("cannot check whether \(node) supports API tokens, because it is not responding")
         }
     }
 }
@@ -175,30 +185,36 @@ extension Schemas {
     static let ofTokens: [String: JSONValue] = [
         "TokenDraft": tokenDraft, "Token": token,
         "NewToken": object([
-            "token": described(string, "For the header Authorization, behind Bearer."), "settings": reference("Token"),
+            "token": described(string, "The secret. Send it as `Authorization: Bearer TOKEN`."),
+            "settings": reference("Token"),
         ]),
         "Tokens": object(["required": tokensRequired, "tokens": array(reference("Token"))]),
         "Access": object([
             "required": tokensRequired,
-            "without_token": described(array(string), "Nodes that listen on loopback only keep no such list."),
-            "missing": described(array(string), "Nodes that did not answer."),
+            "without_token": described(
+                array(string),
+                "Addresses of unauthenticated clients. Nodes that listen only on loopback do not record them."),
+            "missing": described(array(string), "Nodes that did not respond."),
         ]),
         "Caller": object([
-            "name": described(nullable(string), "null: no token was sent, and none is needed."),
-            "scopes": described(array(scope), "With those that they include."), "queues": array(string),
+            "name": described(nullable(string), "The token's name. Null if no token was sent and none is required."),
+            "scopes": described(array(scope), "The token's scopes, including implied ones."), "queues": array(string),
             "types": array(string),
         ]),
     ]
 
     private static let scope = words(TokenScopes.all.names)
-    private static let tokensRequired = described(boolean, "Nodes that listen beyond their machine want a token.")
+    private static let tokensRequired = described(
+        boolean, "Whether nodes that listen on a non-loopback address require a token.")
     private static let mostEntries = JSONValue.integer(Int64(Limits.tokenPatterns))
 
     private static func patterns(_ things: String) -> JSONValue {
         [
             "type": ["array", "null"], "maxItems": mostEntries,
             "items": ["type": "string", "minLength": 1, "maxLength": .integer(Int64(Limits.nameBytes))],
-            "description": .string("Only tasks of these \(things): names, or their beginnings and *. None: all."),
+            "description": .string(
+                "Restricts the token to these \(things). Each entry is a name, or a prefix followed by *. Defaults to all."
+            ),
         ]
     }
 
@@ -206,12 +222,12 @@ extension Schemas {
         "type": "object", "additionalProperties": false, "required": ["scopes"],
         "properties": [
             "scopes": array(scope).with("minItems", 1).with("maxItems", mostEntries),
-            "queues": patterns("queues"), "types": patterns("types"),
+            "queues": patterns("queues"), "types": patterns("task types"),
             "rate": [
                 "type": ["integer", "null"], "minimum": 1, "maximum": .integer(Int64(Limits.tokenRate)),
-                "description": "Requests a second at each node.",
+                "description": "Maximum requests per second on each node.",
             ],
-            "expires_in": seconds("After so long it holds no more.", upTo: Limits.tokenSeconds),
+            "expires_in": seconds("Seconds until the token expires.", upTo: Limits.tokenSeconds),
         ],
     ]
 

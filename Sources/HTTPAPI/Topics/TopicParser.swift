@@ -12,17 +12,18 @@ enum TopicParser {
     /// Why a task cannot have a field that is one of many, of later.
     private static func refusal(of field: TaskField) -> String {
         switch field {
-        case .runAt: "give delay: it counts from the message"
-        case .expiresAt: "give expires_in: it counts from the message"
-        case .idempotencyKey, .idempotencyWindow: "belongs to the message"
-        case .orderingKey: "is not possible: the tasks of a message are accepted together"
-        default: "is not possible"
+        case .runAt: "is not allowed in a subscription; use delay, which counts from when the message is published"
+        case .expiresAt:
+            "is not allowed in a subscription; use expires_in, which counts from when the message is published"
+        case .idempotencyKey, .idempotencyWindow: "is not allowed in a subscription; set it on the published message"
+        case .orderingKey: "is not allowed in a subscription, because the tasks of a message are accepted together"
+        default: "is not allowed in a subscription"
         }
     }
 
     static let topicRule =
-        "must be words of letters, digits, _ and - with dots between them, \(Limits.topicBytes) bytes at most"
-    static let patternRule = topicRule + "; * stands for one word, # for any number"
+        "must be at most \(Limits.topicBytes) bytes of dot-separated words made of letters, digits, _ and -"
+    static let patternRule = topicRule + " (* matches one word, # matches any number of words)"
 
     // MARK: Subscriptions
 
@@ -40,7 +41,7 @@ enum TopicParser {
                     guard let text = try reader.string(pointer) else { return }
                     pattern = TopicPattern(text)
                     if pattern == nil { reader.report(pointer, "\(patternRule), got \(quoted(text))") }
-                } else if try reader.next(is: .object, pointer, "an object with a \"task_type\"") {
+                } else if try reader.next(is: .object, pointer, "an object with \"task_type\"") {
                     let range = try reader.parser.skipValue()
                     task = Array(reader.parser.bytes[range])
                 }
@@ -84,13 +85,15 @@ enum TopicParser {
             where !TopicMessage.places.contains(String(path.prefix { $0 != "." })) {
                 reader.report(
                     "/task/payload",
-                    "has {{\(path)}}: a message has {{payload}}, members as {{payload.order.id}}, and {{topic}}")
+                    "has the unknown placeholder {{\(path)}}; use {{topic}}, {{payload}}, or a field such as {{payload.order.id}}"
+                )
                 return nil
             }
             guard spec.metadata.count + 2 > Limits.metadataEntries else { return spec }
             reader.report(
                 "/task/metadata",
-                "must have at most \(Limits.metadataEntries - 2) entries: the topic and the subscription come to it")
+                "must have at most \(Limits.metadataEntries - 2) entries, because the topic and subscription names are added to it"
+            )
         case .invalid(let items): for item in items { reader.report("/task" + item.pointer, item.detail) }
         }
         return nil
@@ -114,7 +117,7 @@ enum TopicParser {
                 default:
                     let range = try reader.parser.skipValue()
                     if hasPayload {
-                        reader.report(pointer, "\"payload\" and \"data\" are the same field: give one of them")
+                        reader.report(pointer, "must not be set twice; \"data\" is an alias of \"payload\"")
                     }
                     hasPayload = true
                     guard range.count <= Limits.payloadBytes else {
@@ -151,7 +154,7 @@ enum TopicParser {
         _ reader: inout FieldReader, of names: [String],
         _ read: (inout FieldReader, String, String) throws(JSONError) -> Void
     ) throws(JSONError) {
-        guard try reader.next(isObjectNamed: "an object with some of \(names.joined(separator: ", "))") else { return }
+        guard try reader.next(isObjectNamed: "an object with any of \(names.joined(separator: ", "))") else { return }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: names)
         while let (key, place) = try reader.next(&members) { try read(&reader, key, place) }

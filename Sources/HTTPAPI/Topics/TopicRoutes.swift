@@ -13,16 +13,18 @@ extension Route {
             method: .post, path: "/api/topics/{topic}", scope: .submit,
             operation: Operation(
                 id: "publish",
-                summary: "Publishes a message: a task for each subscription whose pattern fits the topic, all or none.",
+                summary: "Publish a message. One task is submitted for each matching subscription, all or none.",
                 parameters: [.topic, .idempotencyKey, .traceParent], body: "Message",
                 answers: [
                     .init(
-                        status: 202, description: "Accepted; Location tells what becomes of it.", schema: "Published"),
+                        status: 202,
+                        description: "The message was accepted. The Location header has the URL of its workflow.",
+                        schema: "Published"),
                     .init(
                         status: 200,
                         description:
-                            "Nobody has subscribed to the topic, and it has no idempotency key; or it was published before, "
-                            + "with the same bytes under the same key (Idempotent-Replayed: true).",
+                            "No subscription matches and there is no idempotency key, or the request is "
+                            + "identical to an earlier one with the same key (Idempotent-Replayed: true).",
                         schema: "Published"),
                 ],
                 problems: [
@@ -33,14 +35,16 @@ extension Route {
         Route(
             method: .get, path: "/api/subscriptions", scope: .read,
             operation: Operation(
-                id: "listSubscriptions", summary: "All subscriptions.",
-                answers: [.init(status: 200, description: "Ascending by name.", schema: "Subscriptions")],
+                id: "listSubscriptions", summary: "List subscriptions.",
+                answers: [
+                    .init(status: 200, description: "The subscriptions, sorted by name.", schema: "Subscriptions")
+                ],
                 problems: [.unavailable]),
             handler: { try await $0.subscriptions($1) }),
         Route(
             method: .get, path: "/api/subscriptions/{subscription}", scope: .read,
             operation: Operation(
-                id: "getSubscription", summary: "One subscription.", parameters: [.subscription],
+                id: "getSubscription", summary: "Get a subscription.", parameters: [.subscription],
                 answers: [.init(status: 200, description: "The subscription.", schema: "Subscription")],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.subscription($1) }),
@@ -48,11 +52,11 @@ extension Route {
             method: .put, path: "/api/subscriptions/{subscription}", scope: .admin,
             operation: Operation(
                 id: "subscribe",
-                summary: "Subscribes to topics, or changes a subscription: messages from now on go by it.",
+                summary: "Create or replace a subscription. It applies to messages published from now on.",
                 parameters: [.subscription, .declared], body: "NewSubscription",
                 answers: [
-                    .init(status: 201, description: "It is new.", schema: "Subscription"),
-                    .init(status: 200, description: "It was changed.", schema: "Subscription"),
+                    .init(status: 201, description: "The subscription was created.", schema: "Subscription"),
+                    .init(status: 200, description: "The subscription was updated.", schema: "Subscription"),
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
@@ -62,9 +66,9 @@ extension Route {
         Route(
             method: .delete, path: "/api/subscriptions/{subscription}", scope: .admin,
             operation: Operation(
-                id: "unsubscribe", summary: "Ends a subscription. The tasks of messages before go on.",
+                id: "unsubscribe", summary: "Delete a subscription. Existing tasks are not affected.",
                 parameters: [.subscription],
-                answers: [.init(status: 204, description: "It is gone.", schema: nil)],
+                answers: [.init(status: 204, description: "The subscription was deleted.", schema: nil)],
                 problems: [.notFound, .unavailable]),
             handler: { try await $0.unsubscribe($1) }),
     ]
@@ -93,7 +97,7 @@ extension API {
         switch await service.publish(message, reading: task) {
         case .accepted(let accepted, let draft):
             guard let document = PublishedDocument(topic: topic, accepted, of: draft), let id = document.id else {
-                throw Problem(.internalError, "some tasks of the message got no answer")
+                throw Problem(.internalError, "the node did not confirm every task of the message")
             }
             return json(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(id)"],
@@ -103,29 +107,30 @@ extension API {
         case .unreadable(let subscription):
             throw Problem(
                 .internalError,
-                "the task of the subscription \(quoted(subscription)) is not one that this node understands: "
-                    + "nothing was published")
+                "this node cannot parse the task of subscription \(quoted(subscription)); nothing was published")
         case .payloadTooLarge(let subscription):
             throw Problem.invalid(
                 "/payload",
-                "it fills the payload of the subscription \(quoted(subscription)) with more than "
-                    + "\(Limits.payloadBytes) bytes")
+                "would make the task payload of subscription \(quoted(subscription)) larger than \(Limits.payloadBytes) bytes"
+            )
         case .tooLarge(let tasks, let bytes):
             throw Problem.invalid(
                 "/payload",
-                "the tasks of \(tasks) subscriptions may take \(Limits.workflowBytes) bytes together, and take "
-                    + "about \(bytes)")
+                "would produce about \(bytes) bytes of tasks for \(tasks) subscriptions; the limit is \(Limits.workflowBytes) bytes"
+            )
         case .refused(let refusal): throw problem(of: refusal, taskType: "")
         case .unknownTaskTypes(let types, let subscriptions):
+            let typeNames = types.map { quoted($0) }.joined(separator: ", ")
+            let names = subscriptions.prefix(10).map { quoted($0) }.joined(separator: ", ")
+            let noun = subscriptions.count == 1 ? "subscription" : "subscriptions"
             throw Problem(
                 .unknownTaskType,
-                "no node has a handler for \(types.map { quoted($0) }.joined(separator: ", ")), which the subscriptions "
-                    + "\(subscriptions.prefix(10).map { quoted($0) }.joined(separator: ", ")) need: change or end them; "
-                    + "nothing was published")
+                "unknown task \(types.count == 1 ? "type" : "types") \(typeNames) in \(noun) \(names); "
+                    + "start a worker, or change or delete the \(noun); nothing was published")
         case .unavailable:
             throw Problem.unavailable(
                 await service.unreadiness()
-                    ?? "\(service.nodeName) did not know which subscriptions there are: try again")
+                    ?? "\(service.nodeName) could not confirm the current subscriptions; try again")
         }
     }
 
@@ -138,15 +143,16 @@ extension API {
         } catch .archived(let bytes) {
             // Dropped: the client is told that it is damaged.
             guard let document = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(bytes)) else {
-                throw Problem(.internalError, "the registry's document of the message \(id) is damaged", id: id)
+                throw Problem(.internalError, "the record of message \(id) in Redis is corrupt", id: id)
             }
             return json(PublishedDocument(topic: topic, document), headers: headers)
         } catch .expired {
             throw Problem(
-                .resultExpired, "this was published before as \(id), whose result_ttl is over", id: id)
+                .resultExpired, "this message was already published as \(id), whose result_ttl has passed", id: id)
         } catch {
             throw Problem(
-                .unavailable, "this was published before as \(id), of which nothing can be told now", id: id,
+                .unavailable,
+                "this message was already published as \(id), whose state is currently unavailable; try again", id: id,
                 headers: [.location: "/api/workflows/\(id)", .retryAfter: "1"])
         }
     }
@@ -170,8 +176,8 @@ extension API {
         guard let found = all.first(where: { $0.name == name }) else {
             throw Problem(
                 .notFound,
-                "there is no subscription \(quoted(name))"
-                    + (nearestName(to: name, among: all.map(\.name)).map { ", did you mean \"\($0)\"?" } ?? ""))
+                "subscription \(quoted(name)) not found"
+                    + (nearestName(to: name, among: all.map(\.name)).map { "; did you mean \"\($0)\"?" } ?? ""))
         }
         return found
     }
@@ -182,7 +188,7 @@ extension API {
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         guard NodeName.isValid(name) else {
-            throw Problem.invalid("subscription", "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))")
+            throw Problem.invalid("subscription", "\(nameRule), got \(quoted(name))")
         }
         let (subscription, task) = try TopicParser.subscription(name, request.body, now: clock())
         try await declareTypes(of: request)
@@ -216,9 +222,9 @@ extension API {
 extension Operation.Parameter {
     static let topic = Self(
         name: "topic", place: "path", schema: ["type": "string"],
-        description: "Words with dots between them: orders.eu.paid.")
+        description: "The topic, as dot-separated words such as orders.eu.paid.")
     static let subscription = Self(
-        name: "subscription", place: "path", schema: ["type": "string"], description: "The name of a subscription.")
+        name: "subscription", place: "path", schema: ["type": "string"], description: "The subscription name.")
 }
 
 extension Schemas {
@@ -231,9 +237,13 @@ extension Schemas {
     static let newSubscription: JSONValue = [
         "type": "object", "additionalProperties": false, "required": ["topic", "task"],
         "properties": [
-            "topic": described(string, "A pattern: a.*.c, a.#; * stands for one word, # for any number of them."),
+            "topic": described(
+                string,
+                "A topic pattern such as `orders.*.paid` or `orders.#`. `*` matches one word, and `#` matches any number of words."
+            ),
             "task": described(
-                submission(in: .subscription), "What is to run for each message; the message is its payload."),
+                submission(in: .subscription),
+                "The task to submit for each message. By default, its payload is the message's payload."),
         ],
     ]
 
@@ -242,19 +252,20 @@ extension Schemas {
     static let message: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "payload": sent(.payload), "data": ["description": "The same as payload."],
-            "priority": described(priority, "Instead of that of each subscription's task."),
+            "payload": sent(.payload), "data": ["description": "Alias of `payload`."],
+            "priority": described(priority, "Overrides the priority set by each subscription."),
             "idempotency_key": described(
-                key, "Published once under this key: the same request again is answered with the same tasks."),
+                key, "Makes publishing safe to repeat. The same request with this key returns the original tasks."),
             "idempotency_window": seconds(
-                "For how long the key stands for it; a day if it is not given.", upTo: Limits.horizonSeconds),
+                "Seconds to remember the idempotency key. Defaults to one day.", upTo: Limits.horizonSeconds),
         ],
     ]
 
     static let published = object([
         "id": described(
             nullable(uuid),
-            "The message, as GET /api/workflows/{id} shows it; null: nobody has subscribed, and there is no key."),
+            "The message ID, for GET /api/workflows/{id}. Null if no subscription matched and there is no idempotency key."
+        ),
         "topic": string, "tasks": array(object(["subscription": string, "id": uuid])),
     ])
 }

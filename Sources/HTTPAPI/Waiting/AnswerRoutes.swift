@@ -7,10 +7,10 @@ import HTTPTypes
 
 extension Route {
     static let answers: [Route] = [
-        answer("complete", "Completes a task of the type apus.wait.", body: "LeaseResult") { body throws(Problem) in
+        answer("complete", "Complete (approve) an apus.wait task.", body: "LeaseResult") { body throws(Problem) in
             .value(try LeaseParser.result(body))
         },
-        answer("fail", "Fails a task of the type apus.wait.", body: "LeaseError") { body throws(Problem) in
+        answer("fail", "Fail (reject) an apus.wait task.", body: "LeaseError") { body throws(Problem) in
             var failure = try LeaseParser.failure(body.isEmpty ? Array("{}".utf8) : body)
             if failure.type == "handler_error" { failure.type = "rejected" }
             return .failure(TaskFailure(type: failure.type, message: failure.message, isRetryable: false))
@@ -19,10 +19,13 @@ extension Route {
             method: .post, path: "/api/signals/{signal}", scope: .submit,
             operation: Operation(
                 id: "sendSignal",
-                summary: "Gives a signal its value, for the tasks that wait for it now or within its ttl.",
+                summary: "Send a signal to the tasks that wait for it, now or before its TTL passes.",
                 parameters: [.signal, .ttl(default: "a week")], body: "SignalValue", isBodyOptional: true,
                 answers: [
-                    .init(status: 200, description: "It has a value: this one, or an earlier one.", schema: "Answer")
+                    .init(
+                        status: 200,
+                        description: "The signal has a value. If it had been sent before, the earlier value is kept.",
+                        schema: "Answer")
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full,
@@ -40,7 +43,9 @@ extension Route {
             operation: Operation(
                 id: "\(verb)Task", summary: summary, parameters: [.id], body: body, isBodyOptional: true,
                 answers: [
-                    .init(status: 200, description: "It has ended: by this answer, or before.", schema: "Answer")
+                    .init(
+                        status: 200, description: "The task has finished, through this request or an earlier one.",
+                        schema: "Answer")
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
@@ -54,18 +59,19 @@ extension Operation.Parameter {
     static func ttl(default standard: String) -> Self {
         .query(
             "ttl", ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.horizonSeconds))],
-            "Seconds for which it is kept; \(standard) by default.")
+            "Retention time in seconds. Defaults to \(standard).")
     }
 
     fileprivate static let signal = Self(
-        name: "signal", place: "path", schema: Schemas.signalName, description: "The name of a signal.")
+        name: "signal", place: "path", schema: Schemas.signalName, description: "The signal name.")
 }
 
 extension Schemas {
     static let ofAnswers: [String: JSONValue] = [
-        "SignalValue": described([:], "Any JSON; null if there is no body."),
+        "SignalValue": described([:], "Any JSON value. An empty body means null."),
         "Answer": object([
-            "id": uuid, "status": status, "recorded": described(boolean, "False: it had ended before this answer."),
+            "id": uuid, "status": status,
+            "recorded": described(boolean, "False if the task had already finished, so this request had no effect."),
         ]),
         "File": object(["id": uuid, "bytes": count, "content_type": string, "expires_at": time]),
     ]
@@ -79,7 +85,7 @@ extension API {
         if !request.body.isEmpty { _ = try BodyFormat.of(request.headers, allowsLines: false) }
         let answer = try read(request.body)
         if case .failure = answer { try await requireWorkflowWithinPatterns(of: id) }
-        let gone = Problem(.resultExpired, "task \(id) has ended, and is not kept any more", id: id)
+        let gone = Problem(.resultExpired, "task \(id) has finished and is no longer stored", id: id)
         let outcome: AnswerOutcome = try await ask(about: id, gone: gone) {
             do {
                 return try await service.answer(id, with: answer)
@@ -92,10 +98,12 @@ extension API {
             return json(AnswerDocument(id: id, status: status, isRecorded: isRecorded))
         case .needsNoAnswer:
             throw Problem(
-                .wrongState, "task \(id) is run by a handler: clients end only tasks of the type \(TaskSpec.waitType)",
+                .wrongState,
+                "task \(id) is run by a handler; only \(TaskSpec.waitType) tasks can be completed or failed manually",
                 id: id)
         case .early:
-            throw Problem(.wrongState, "task \(id) is not at its turn: tasks that it depends on have not ended", id: id)
+            throw Problem(
+                .wrongState, "task \(id) cannot be completed or failed until its dependencies have finished", id: id)
         case .storageFull: throw Problem.storageFull
         }
     }
@@ -136,7 +144,7 @@ extension API {
     func lifetime(_ query: [String: String], default standard: UInt64) throws(Problem) -> UInt64 {
         guard let text = query["ttl"] else { return standard }
         guard let seconds = Int(text), (1...Limits.horizonSeconds).contains(seconds) else {
-            throw Problem.invalid("?ttl", "must be 1...\(Limits.horizonSeconds) seconds, got \(quoted(text))")
+            throw Problem.invalid("?ttl", "must be from 1 to \(Limits.horizonSeconds) seconds, got \(quoted(text))")
         }
         return UInt64(seconds) * 1000
     }
@@ -145,7 +153,9 @@ extension API {
         switch outcome {
         case .kept(let id, let isRecorded): return (id, isRecorded)
         case .storageFull: throw .storageFull
-        case .refused(.late): throw .unavailable("its task was cancelled at this moment; nothing was kept: try again")
+        case .refused(.late):
+            throw .unavailable(
+                "the task that stores the value was cancelled during this request; nothing was stored; try again")
         case .refused(let refusal): throw problem(of: refusal, taskType: TaskSpec.waitType)
         }
     }
@@ -159,7 +169,7 @@ extension Problem {
     fileprivate static var storageFull: Problem {
         Problem(
             .full,
-            "the capacity for signals and files is used up, and nothing was stored: wait until some expire, send them with a shorter ?ttl, or add nodes",
+            "storage for signals and files is full, so nothing was stored; wait until some expire, use a shorter ?ttl, or add nodes",
             headers: [.retryAfter: "\(Limits.retryAfterSeconds)"])
     }
 }

@@ -12,12 +12,16 @@ extension Route {
             method: .post, path: "/api/files", scope: .contribute,
             operation: Operation(
                 id: "storeFile",
-                summary: "Keeps the body, \(Limits.fileBytes) bytes of anything, where every node can hand it out.",
+                summary: "Upload a file of up to \(Limits.fileBytes) bytes. It can then be downloaded from any node.",
                 parameters: [
-                    .query("name", ["type": "string", "minLength": 1], "Under which it is saved by who gets it."),
+                    .query("name", ["type": "string", "minLength": 1], "The file name to use for downloads."),
                     .ttl(default: "a day"),
                 ], takesBytes: true,
-                answers: [.init(status: 201, description: "It is kept; Location tells where.", schema: "File")],
+                answers: [
+                    .init(
+                        status: 201, description: "The file was stored. The Location header has its URL.",
+                        schema: "File")
+                ],
                 problems: [
                     .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable,
                     .diskFull,
@@ -26,8 +30,8 @@ extension Route {
         Route(
             method: .get, path: "/api/files/{id}", scope: .task, patterns: .task,
             operation: Operation(
-                id: "getFile", summary: "A file, as it was sent.", parameters: [.id],
-                answers: [.init(status: 200, description: "Its bytes.", schema: nil, mediaType: "*/*")],
+                id: "getFile", summary: "Download a file.", parameters: [.id],
+                answers: [.init(status: 200, description: "The file's contents.", schema: nil, mediaType: "*/*")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.file($1) }),
     ]
@@ -39,11 +43,11 @@ extension API {
         let query = try request.query(["name", "ttl"])
         let lifetime = try lifetime(query, default: 86_400_000)
         if let name = query["name"], !(1...Limits.keyBytes).contains(name.utf8.count) {
-            throw Problem.invalid("?name", "must be 1...\(Limits.keyBytes) bytes, got \(name.utf8.count)")
+            throw Problem.invalid("?name", "must be 1 to \(Limits.keyBytes) bytes long, got \(name.utf8.count)")
         }
         if let coding = request.headers[.contentEncoding], coding.lowercased() != "identity" {
             throw Problem(
-                .unsupportedMediaType, "cannot read Content-Encoding \(quoted(coding)): send the file as it is")
+                .unsupportedMediaType, "Content-Encoding \(quoted(coding)) is not supported; send the file without it")
         }
         guard request.body.count <= Limits.fileBytes else { throw Problem.contentTooLarge(limit: Limits.fileBytes) }
         var file = StoredFile(request.body, name: query["name"])
@@ -69,8 +73,8 @@ extension API {
     func file(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        let unknown = Problem(.notFound, "there is no file \(id); it never was, or its time was over long ago", id: id)
-        let gone = Problem(.resultExpired, "file \(id) is not kept any more", id: id)
+        let unknown = Problem(.notFound, "file \(id) not found; the ID is wrong, or the file has expired", id: id)
+        let gone = Problem(.resultExpired, "file \(id) is no longer stored", id: id)
         let file = try await ask(about: id, unknown: unknown, gone: gone) {
             try await service.file(id) { [client = request.client] bytes in await client.hasRoom(for: 2 * bytes) }
         }

@@ -73,7 +73,8 @@ public final class NestedWorkflowHandler: TaskHandler {
         } else if let outcome {
             let cause = outcome.failure.map { ": \($0.message)" } ?? ""
             throw HandlerError(
-                type: "workflow_failed", message: "workflow \(id) is \(outcome.end.name)\(cause)", isRetryable: false)
+                type: "workflow_failed", message: "workflow \(id) finished with status \(outcome.end.name)\(cause)",
+                isRetryable: false)
         }
         throw AttemptWaits(Suspension(tasks: [link.workflow ?? id], checkpoint: try link.bytes))
     }
@@ -110,7 +111,7 @@ public final class NestedWorkflowHandler: TaskHandler {
                 throw HandlerError(
                     type: "result_too_large",
                     message:
-                        "the last steps of workflow \(id) have more than the \(Limits.resultBytes) bytes of a result",
+                        "the results of the final steps of workflow \(id) exceed the limit of \(Limits.resultBytes) bytes",
                     isRetryable: false)
             }
         }
@@ -140,7 +141,8 @@ public final class NestedWorkflowHandler: TaskHandler {
 
     private static func failure(_ status: Int, _ body: [UInt8]) -> HandlerError {
         // Dropped: what is no problem's document has no detail.
-        let detail = (try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)))?.detail ?? "status \(status)"
+        let detail =
+            (try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)))?.detail ?? "HTTP status \(status)"
         return HandlerError(type: "workflow_refused", message: detail, isRetryable: status != 422 && status != 410)
     }
 }

@@ -126,7 +126,7 @@ final class EventHub: @unchecked Sendable {
 
     private var farewell: StreamEvent {
         event(.bye) { object in
-            object.put(.reason, "the node ends")
+            object.put(.reason, "the node is shutting down")
             let others = (pulse?.members ?? []).filter { $0.state == .alive && $0.name != self.service.nodeName }
             object.put(.tryOthers, others.map { "\(self.scheme)://\($0.http)" })
         }

@@ -26,21 +26,24 @@ extension Route {
             operation: Operation(
                 id: "watch",
                 summary:
-                    "What happens in the cluster, until the client leaves: as Server-Sent Events, or over a WebSocket.",
+                    "Stream cluster events as Server-Sent Events or over a WebSocket.",
                 parameters: [
                     .query(
                         "topics", ["type": "string", "default": "cluster,samples"],
-                        "cluster: what happens; samples: numbers, some times a second. Separated by commas."),
+                        "Comma-separated event topics: `cluster` for state changes, and `samples` for statistics several times per second."
+                    ),
                     .query(
                         "task", ["type": "string"],
-                        "Ids of up to \(Limits.followedTasks) tasks, separated by commas: each of their changes is told. Without "
-                            + "topics, nothing else is."),
-                    .query("after", ["type": "string"], "The id of the last event that the client has."),
+                        "Up to \(Limits.followedTasks) comma-separated task IDs to follow. "
+                            + "Unless `topics` is also set, only changes to these tasks are sent."),
+                    .query("after", ["type": "string"], "Resume after the event with this ID."),
                     .lastEventID,
                 ],
                 answers: [
-                    .init(status: 200, description: "An endless stream.", schema: nil, mediaType: "text/event-stream"),
-                    .init(status: 101, description: "The same over a WebSocket: a text for each event.", schema: nil),
+                    .init(
+                        status: 200, description: "An event stream that stays open until the client disconnects.",
+                        schema: nil, mediaType: "text/event-stream"),
+                    .init(status: 101, description: "A WebSocket with one text message per event.", schema: nil),
                 ],
                 problems: [.invalidInput, .notFound, .upgradeRequired, .unavailable]),
             handler: { try await $0.watch($1) }),
@@ -49,17 +52,19 @@ extension Route {
             operation: Operation(
                 id: "getHistory",
                 summary:
-                    "What the cluster did in a span of the last week; or what each node did in each of the last seconds.",
+                    "Get task statistics for a time range in the last week, or recent per-second statistics for each node.",
                 parameters: [
                     .query(
                         "seconds",
                         ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.moments)), "default": 600],
-                        "How many of the last seconds. It goes with no other parameter.")
+                        "Return per-second statistics for this many recent seconds. Cannot be combined with other parameters."
+                    )
                 ] + Operation.Parameter.ofSpan,
                 answers: [
                     .init(
                         status: 200,
-                        description: "Rows of the span; or, with `seconds` or no parameter, a number for each second.",
+                        description:
+                            "Rows for the time range, or per-second values if the request has `seconds` or no parameters.",
                         schema: "HistoryAnswer")
                 ],
                 problems: [.invalidInput]),
@@ -70,7 +75,7 @@ extension Route {
 extension Operation.Parameter {
     fileprivate static let lastEventID = Self(
         name: "Last-Event-ID", place: "header", schema: ["type": "string"],
-        description: "The same as after; browsers send it when they connect again.")
+        description: "Equivalent to `after`. Browsers send it when they reconnect.")
 }
 
 extension API {
@@ -93,10 +98,13 @@ extension API {
             wish.wantsSamples = named.contains("samples")
             wish.wantsChanges = named.contains("cluster")
         }
-        guard let events else { throw Problem.unavailable("events are only told over a connection") }
+        guard let events else {
+            throw Problem.unavailable("the event stream is only available over a network connection")
+        }
         guard await !events.isFull() else {
             throw Problem.unavailable(
-                "\(Limits.eventClients) clients listen to this node already: ask another one", retryAfter: 10)
+                "this node has reached its limit of \(Limits.eventClients) event stream clients; try another node",
+                retryAfter: 10)
         }
         if let key = try WebSocketUpgrade.key(of: request.request.head) {
             wish.transport = .webSocket
@@ -123,12 +131,12 @@ extension API {
         }
         let names = list.split(separator: ",", omittingEmptySubsequences: false)
         guard names.count <= Limits.followedTasks else {
-            throw Problem.invalid("?task", "must name at most \(Limits.followedTasks) tasks, got \(names.count)")
+            throw Problem.invalid("?task", "must list at most \(Limits.followedTasks) tasks, got \(names.count)")
         }
         var ids: [TaskID] = []
         for name in names {
             guard let id = TaskID(String(name)) else {
-                throw Problem.invalid("?task", "must be ids of tasks (UUIDs), got \(quoted(name))")
+                throw Problem.invalid("?task", "must be comma-separated task IDs (UUIDs), got \(quoted(name))")
             }
             if case .unknown = await service.task(id, wait: nil) { throw unknownTask(id) }
             try await requireWithinPatterns(id)
@@ -165,7 +173,7 @@ extension API {
         if parameters.keys.contains(where: { $0 != "seconds" }) { return try await past(parameters) }
         let text = parameters["seconds"] ?? "\(Limits.moments)"
         guard let seconds = Int(text), (1...Limits.moments).contains(seconds) else {
-            throw Problem.invalid("?seconds", "must be 1...\(Limits.moments), got \(quoted(text))")
+            throw Problem.invalid("?seconds", "must be an integer from 1 to \(Limits.moments), got \(quoted(text))")
         }
         let history = await service.history(seconds: seconds)
         return json(HistoryDocument(history, seconds: seconds, until: clock()), reserving: 32 << 10)
@@ -181,18 +189,19 @@ extension Schemas {
 
     /// What each event of a stream consists of. Its data is JSON, whose fields depend on the type.
     static let serverSentEvent = object([
-        "id": string, "event": string, "data": described(string, "JSON: its fields depend on the event."),
+        "id": string, "event": string,
+        "data": described(string, "A JSON object whose fields depend on the event type."),
     ])
 
     private static let numbers: JSONValue = array(nullable(number))
 
     static let history: JSONValue = object([
-        "from": described(time, "The first second."), "step": described(count, "Seconds from one number to the next."),
+        "from": described(time, "The time of the first sample."), "step": described(count, "Seconds between samples."),
         "nodes": [
             "type": "object",
             "additionalProperties": object([
                 "done": numbers, "failed": numbers, "accepted": numbers, "ready": numbers, "running": numbers,
-                "oldest": described(numbers, "Seconds that the oldest ready task had been waiting."),
+                "oldest": described(numbers, "How long the oldest ready task had been waiting, in seconds."),
             ]),
         ],
         "missing": array(string),

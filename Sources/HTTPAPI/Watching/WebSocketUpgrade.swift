@@ -15,15 +15,16 @@ enum WebSocketUpgrade {
             // The stream would be no answer to it, and never end.
             throw Problem(
                 .upgradeRequired,
-                "a WebSocket wants Upgrade: websocket, which did not arrive: a proxy on the way has to pass Upgrade and Connection on. "
-                    + "The same is there as an event stream, without both", headers: [.upgrade: "websocket"])
+                "the WebSocket request has no Upgrade: websocket header; configure the proxy "
+                    + "to forward the Upgrade and Connection headers, or use Server-Sent Events",
+                headers: [.upgrade: "websocket"])
         }
         guard headers[.secWebSocketVersion] == "13" else {
             throw Problem(
                 .invalidInput, "Sec-WebSocket-Version: must be 13", headers: [.secWebSocketVersion: "13"])
         }
         guard let key = headers[.secWebSocketKey], Data(base64Encoded: key)?.count == 16 else {
-            throw Problem.invalid("Sec-WebSocket-Key", "must be 16 bytes in Base64")
+            throw Problem.invalid("Sec-WebSocket-Key", "must be 16 bytes encoded in Base64")
         }
         return key
     }

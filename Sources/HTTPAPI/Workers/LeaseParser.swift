@@ -34,7 +34,7 @@ struct LeaseParser {
             throw Problem.malformed(error)
         }
         guard parser.reader.errors.isEmpty else {
-            throw Problem.invalid(parser.reader.errors, in: what, effect: "nothing was done")
+            throw Problem.invalid(parser.reader.errors, in: what, effect: "nothing was changed")
         }
         return value
     }
@@ -60,14 +60,14 @@ struct LeaseParser {
         while let (key, place) = try reader.next(&members) {
             switch key {
             case "worker":
-                guard let name = try reader.string(place, "the name of the worker", orNull: false) else { break }
+                guard let name = try reader.string(place, "a worker name", orNull: false) else { break }
                 worker = NodeName(name)
-                if worker == nil { reader.report(place, "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(name))") }
+                if worker == nil { reader.report(place, "\(nameRule), got \(quoted(name))") }
             case "task_types": request.taskTypes = try taskTypes(place)
             case "queues":
                 request.queues = try strings(place, upTo: Limits.queuesOfWorker, orNull: true) { reader, text, place in
                     guard !NodeName.isValid(text) else { return text }
-                    reader.report(place, "must match [a-z0-9][a-z0-9._-]{0,62}, got \(quoted(text))")
+                    reader.report(place, "\(nameRule), got \(quoted(text))")
                     return nil
                 }
             case "max": request.limit = try reader.whole(place, in: 0...Limits.leasesOfWorker) ?? request.limit
@@ -98,23 +98,23 @@ struct LeaseParser {
     }
 
     private static let nobody: NodeName = {
-        guard let name = NodeName("nobody") else { preconditionFailure("a name that is valid") }
+        guard let name = NodeName("nobody") else { preconditionFailure("the placeholder worker name must be valid") }
         return name
     }()
 
     private mutating func taskTypes(_ place: String) throws(JSONError) -> [String] {
         try strings(place, upTo: Limits.workerTypes) { reader, text, place in
             guard (1...Limits.nameBytes).contains(text.utf8.count) else {
-                reader.report(place, "must be 1...\(Limits.nameBytes) bytes, got \(text.utf8.count)")
+                reader.report(place, "must be 1 to \(Limits.nameBytes) bytes long, got \(text.utf8.count)")
                 return nil
             }
             guard !text.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F }) else {
-                reader.report(place, "must not have control characters")
+                reader.report(place, "must not contain control characters")
                 return nil
             }
             guard !text.hasPrefix(TaskSpec.reservedTypes) else {
                 reader.report(
-                    place, "must not begin with \"\(TaskSpec.reservedTypes)\": such types are the cluster's own")
+                    place, "must not start with the reserved prefix \"\(TaskSpec.reservedTypes)\"")
                 return nil
             }
             return text
@@ -161,7 +161,7 @@ struct LeaseParser {
                 }
             }
             if note != nil, fraction == nil, parser.reader.errors.isEmpty {
-                parser.reader.report("/progress", "is required with a note")
+                parser.reader.report("/progress", "is required when \"note\" is set")
             }
             news.progress = fraction.map { TaskProgress($0, note, at: time) }
             return news
@@ -194,7 +194,7 @@ struct LeaseParser {
     }
 
     private mutating func outcome(_ pointer: String) throws(JSONError) -> Outcome? {
-        let expected = "an object with \"lease\" and one of \"result\", \"error\", \"wait\" and \"release\""
+        let expected = "an object with \"lease\" and one of \"result\", \"error\", \"wait\" or \"release\""
         guard try reader.next(is: .object, pointer, expected, orNull: false) else { return nil }
         try reader.parser.beginObject()
         var members = FieldReader.Members(of: Self.outcomeNames, at: pointer)
@@ -203,7 +203,7 @@ struct LeaseParser {
         while let (key, place) = try reader.next(&members) {
             switch key {
             case "lease":
-                if let text = try reader.string(place, "a lease", orNull: false) {
+                if let text = try reader.string(place, "a lease ID", orNull: false) {
                     lease = Self.lease(text, place, &reader)
                 }
             case "result": outcome = .completed(try result(place))
@@ -211,7 +211,7 @@ struct LeaseParser {
             case "wait": outcome = try suspension(place).map { .waits($0) }
             default:
                 guard try reader.bool(place) == true else {
-                    reader.report(place, "must be true, or left out")
+                    reader.report(place, "must be true or omitted")
                     break
                 }
                 outcome = .released
@@ -221,7 +221,7 @@ struct LeaseParser {
         let ends = members.met.filter { $0 != "lease" }
         if ends.count != 1 {
             reader.report(
-                pointer, "must have one of \"result\", \"error\", \"wait\" and \"release\", got \(ends.count)")
+                pointer, "must have exactly one of \"result\", \"error\", \"wait\" or \"release\", got \(ends.count)")
         }
         guard let lease, let outcome else { return nil }
         return (lease, outcome)
@@ -284,11 +284,11 @@ struct LeaseParser {
 
     /// Body of `POST /api/leases/{lease}/wait`.
     static func suspension(_ body: [UInt8]) throws(Problem) -> Suspension {
-        try read(body, in: "wait") { (parser) throws(JSONError) in try parser.suspension("") } ?? Suspension()
+        try read(body, in: "wait request") { (parser) throws(JSONError) in try parser.suspension("") } ?? Suspension()
     }
 
     private mutating func suspension(_ pointer: String) throws(JSONError) -> Suspension? {
-        let expected = "an object with some of \(Self.waitNames.joined(separator: ", "))"
+        let expected = "an object with any of \(Self.waitNames.joined(separator: ", "))"
         guard try reader.next(is: .object, pointer, expected, orNull: false) else { return nil }
         let errorsBefore = reader.errors.count
         try reader.parser.beginObject()
@@ -306,7 +306,7 @@ struct LeaseParser {
                 }
             default:
                 tasks = try strings(place, upTo: Limits.awaited, orNull: true) { reader, text, place in
-                    if TaskID(text) == nil { reader.report(place, "must be the id of a task, got \(quoted(text))") }
+                    if TaskID(text) == nil { reader.report(place, "must be a task ID, got \(quoted(text))") }
                     return TaskID(text)
                 }
             }
@@ -320,7 +320,7 @@ struct LeaseParser {
 
     private static func lease(_ text: String, _ place: String, _ reader: inout FieldReader) -> WorkerLease? {
         let lease = WorkerLease(text)
-        if lease == nil { reader.report(place, "must be a lease as it was given, got \(quoted(text))") }
+        if lease == nil { reader.report(place, "must be a lease ID returned by POST /api/leases, got \(quoted(text))") }
         return lease
     }
 
@@ -353,6 +353,6 @@ struct LeaseParser {
                 try reader.parser.skipValue()
             }
         }
-        if position > limit { reader.report(pointer, "may have \(limit) elements, got \(position)") }
+        if position > limit { reader.report(pointer, "must have at most \(limit) elements, got \(position)") }
     }
 }

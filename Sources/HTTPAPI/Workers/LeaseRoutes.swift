@@ -12,12 +12,13 @@ extension Route {
             operation: Operation(
                 id: "lease",
                 summary:
-                    "Gives tasks to a worker, keeps those that it has, and tells it which it need not go on with.",
+                    "Lease tasks to a worker, renew its current leases, and list the tasks that it should stop.",
                 parameters: [.worker], body: "LeaseRequest",
                 answers: [
                     .init(
                         status: 200,
-                        description: "At once if there is anything to tell, else when `wait` is over.", schema: "Leases"
+                        description: "Sent as soon as there is something to report, or when `wait` elapses.",
+                        schema: "Leases"
                     )
                 ],
                 problems: [
@@ -28,29 +29,34 @@ extension Route {
         Route(
             method: .post, path: "/api/leases/outcomes", scope: .work, patterns: .own,
             operation: Operation(
-                id: "endLeases", summary: "How attempts of a worker have ended, many at once.", body: "LeaseOutcomes",
+                id: "endLeases", summary: "Report the results or errors of several attempts.", body: "LeaseOutcomes",
                 answers: [
-                    .init(status: 200, description: "What became of each, in their order.", schema: "LeaseVerdicts")
+                    .init(
+                        status: 200, description: "One entry per reported attempt, in request order.",
+                        schema: "LeaseVerdicts")
                 ],
                 problems: [.malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput]),
             handler: { try await $0.endLeases($1) }),
-        end("complete", "The attempt has a result.", body: "LeaseResult") { body throws(Problem) in
+        end("complete", "Report the result of an attempt.", body: "LeaseResult") { body throws(Problem) in
             .completed(try LeaseParser.result(body))
         },
-        end("fail", "The attempt has failed.", body: "LeaseError") { body throws(Problem) in
+        end("fail", "Report that an attempt failed.", body: "LeaseError") { body throws(Problem) in
             .failed(try LeaseParser.failure(body))
         },
-        end("wait", "The next attempt goes on later: no retry is used.", body: "LeaseWait") { body throws(Problem) in
+        end(
+            "wait", "Suspend a task until a delay, a signal or other tasks let it resume. This does not use a retry.",
+            body: "LeaseWait"
+        ) { body throws(Problem) in
             .waits(try LeaseParser.suspension(body))
         },
-        end("release", "The attempt was not begun, or is to begin anew: no retry is used.", body: nil) { _ in .released
+        end("release", "Return a leased task to its queue. This does not use a retry.", body: nil) { _ in .released
         },
         Route(
             method: .post, path: "/api/leases/{lease}/extend", scope: .work, patterns: .lease,
             operation: Operation(
-                id: "extendLease", summary: "Says how long nobody may hear of the worker from now on.",
+                id: "extendLease", summary: "Extend a lease by a number of seconds from now.",
                 parameters: [.lease], body: "LeaseExtension",
-                answers: [.init(status: 200, description: "The worker has it for so long.", schema: "ExtendedLease")],
+                answers: [.init(status: 200, description: "The lease was extended.", schema: "ExtendedLease")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .leaseLost,
                     .unavailable,
@@ -61,10 +67,12 @@ extension Route {
             operation: Operation(
                 id: "noteProgress",
                 summary:
-                    "Says how far the attempt is, and what the next one can go on from. It is a sign of life, too.",
+                    "Report progress or save a checkpoint for the next attempt. This also renews the lease.",
                 parameters: [.lease], body: "LeaseProgress",
                 answers: [
-                    .init(status: 200, description: "It is noted; a checkpoint is safe.", schema: "NotedProgress")
+                    .init(
+                        status: 200, description: "The progress was recorded, and any checkpoint is stored durably.",
+                        schema: "NotedProgress")
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .leaseLost,
@@ -82,7 +90,11 @@ extension Route {
             operation: Operation(
                 id: "\(verb)Lease", summary: summary, parameters: [.lease], body: body,
                 isBodyOptional: verb == "complete",
-                answers: [.init(status: 200, description: "What became of it.", schema: "LeaseVerdict")],
+                answers: [
+                    .init(
+                        status: 200, description: "Whether the report was recorded, and the task's status.",
+                        schema: "LeaseVerdict")
+                ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .unavailable,
                 ]),
@@ -100,10 +112,11 @@ extension Operation.Parameter {
             ],
         ],
         description:
-            "What the worker says of itself, for people: a dictionary of RFC 9651. Members that are not known are ignored."
+            "Worker details to display in listings, as an RFC 9651 dictionary. Unknown keys are ignored."
     )
     fileprivate static let lease = Self(
-        name: "lease", place: "path", schema: ["type": "string"], description: "A lease, as the worker was given it.")
+        name: "lease", place: "path", schema: ["type": "string"],
+        description: "A lease ID returned by POST /api/leases.")
 }
 
 extension API {
@@ -149,7 +162,7 @@ extension API {
         case .unavailable(let reason):
             // What was said of outcomes must not be lost with it.
             guard verdicts.isEmpty else { return json(LeasesDocument([], stopped: [], verdicts: verdicts)) }
-            throw Problem.unavailable("\(reason); ask another node")
+            throw Problem.unavailable("\(reason); try another node")
         }
     }
 
@@ -175,7 +188,8 @@ extension API {
 
     private func workerLease(_ request: APIRequest) throws(Problem) -> WorkerLease {
         guard let lease = WorkerLease(request.parameter) else {
-            throw Problem(.notFound, "\(quoted(request.parameter)) is no lease: they come from POST /api/leases")
+            throw Problem(
+                .notFound, "\(quoted(request.parameter)) is not a valid lease ID; use one returned by POST /api/leases")
         }
         return lease
     }
@@ -189,7 +203,7 @@ extension API {
         case .settled(let isRecorded, let status, let next):
             return json(VerdictDocument(lease, isRecorded: isRecorded, status: status, next: next))
         case .unavailable(let reason): throw Problem.unavailable(reason)
-        case nil: throw Problem(.internalError, "the outcome got no answer")
+        case nil: throw Problem(.internalError, "the node did not confirm the reported result")
         }
     }
 
@@ -200,7 +214,7 @@ extension API {
         _ = try BodyFormat.of(request.headers, allowsLines: false)
         let silence = try LeaseParser.silence(request.body)
         guard let stopped = await service.extend([lease], by: silence) else {
-            throw Problem.unavailable("the owner of task \(lease.attempt.id) cannot be asked now: try again")
+            throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
         if let reason = stopped.first?.reason { throw Problem.stopped(lease, reason) }
         return json(ExtendedLeaseDocument(lease: lease, silence: silence))
@@ -215,7 +229,7 @@ extension API {
         switch await service.note(news, of: lease) {
         case .noted: return json(NotedProgressDocument(lease))
         case .stop(let reason): throw Problem.stopped(lease, reason)
-        case nil: throw Problem.unavailable("the owner of task \(lease.attempt.id) cannot be asked now: try again")
+        case nil: throw Problem.unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
     }
 }
@@ -223,6 +237,8 @@ extension API {
 extension Problem {
     fileprivate static func stopped(_ lease: WorkerLease, _ reason: StoppedLease.Reason) -> Problem {
         Problem(
-            .leaseLost, "the worker need not go on with task \(lease.attempt.id): \(reason.name)", id: lease.attempt.id)
+            .leaseLost,
+            "the lease on task \(lease.attempt.id) is no longer valid (\(reason.name)); stop working on the task",
+            id: lease.attempt.id)
     }
 }

@@ -13,12 +13,12 @@ extension Schemas {
         "LeaseProgress": leaseProgress, "NotedProgress": notedProgress, "LeaseWait": leaseWait,
     ]
 
-    private static let lease = described(string, "As it was given; it means nothing to a worker.")
+    private static let lease = described(string, "An opaque lease ID. Send it back unchanged.")
     private static let silence: JSONValue = [
         "type": ["number", "null"], "minimum": .integer(Int64(Limits.leaseSecondsRange.lowerBound)),
         "maximum": .integer(Int64(Limits.leaseSecondsRange.upperBound)),
         "description":
-            "For how long nobody may hear of the worker, whatever its tasks take. Each request is a sign of life.",
+            "Seconds without a request from the worker after which its leases expire. This is independent of task timeouts.",
     ]
 
     private static func some(_ items: JSONValue, upTo limit: Int) -> JSONValue {
@@ -30,20 +30,22 @@ extension Schemas {
         "properties": [
             "worker": [
                 "type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$",
-                "description": "Of one process: a name that no other one has.",
+                "description": "The worker's name. Each worker process must use a different name.",
             ],
             "task_types": some(name, upTo: Limits.workerTypes),
             "queues": nullable(
                 some(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesOfWorker)),
             "max": [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.leasesOfWorker)),
-                "description": "How many tasks it may have, those of `holding` included; 0: it only keeps these.",
+                "description":
+                    "Maximum number of leases to hold, including those in `holding`. Use 0 to renew leases without taking new tasks.",
             ],
-            "wait": seconds("How long the answer may take if there is nothing.", upTo: Limits.waitSeconds),
+            "wait": seconds("Seconds to wait for a task if none is ready.", upTo: Limits.waitSeconds),
             "lease_seconds": silence,
             "holding": described(
                 nullable(some(lease, upTo: Limits.leasesOfWorker)),
-                "All that it has. What it was given besides is ready again at once. Left out: nothing follows from it."),
+                "All leases that the worker holds. Its other leases are released immediately. If omitted, none are released."
+            ),
             "outcomes": nullable(leaseOutcomes),
         ],
     ]
@@ -55,34 +57,37 @@ extension Schemas {
                 ["required": ["result"]], ["required": ["error"]], ["required": ["release"]], ["required": ["wait"]],
             ],
             "properties": [
-                "lease": lease, "result": described([:], "Any JSON."), "error": leaseError, "wait": leaseWait,
-                "release": ["const": true, "description": "It was not begun, or is to begin anew."],
+                "lease": lease, "result": described([:], "Any JSON value."), "error": leaseError, "wait": leaseWait,
+                "release": ["const": true, "description": "Returns the task to its queue without using a retry."],
             ],
         ], upTo: Limits.leasesOfWorker)
 
     static let leaseWait: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
-            "seconds": seconds("After which the next attempt begins in any case.", upTo: Limits.horizonSeconds),
+            "seconds": seconds("Resume the task after this many seconds at the latest.", upTo: Limits.horizonSeconds),
             "signals": nullable(some(signalName, upTo: Limits.awaited)),
             "tasks": nullable(some(uuid, upTo: Limits.awaited)),
-            "any": described(nullable(boolean), "The first of the signals and tasks is enough (false)."),
-            "checkpoint": described([:], "Any JSON of at most \(Limits.checkpointBytes) bytes, for the next attempt."),
+            "any": described(
+                nullable(boolean), "Resume as soon as any one of the signals or tasks is done. Defaults to false."),
+            "checkpoint": described(
+                [:], "Any JSON value up to \(Limits.checkpointBytes) bytes, passed to the next attempt."),
         ],
     ]
 
     static let leaseResult: JSONValue = [
         "type": "object", "additionalProperties": false,
-        "properties": ["result": described([:], "Any JSON; null if it is left out.")],
+        "properties": ["result": described([:], "Any JSON value. Defaults to null.")],
     ]
 
     static let leaseError: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "type": text("A stable word for programs.", upTo: Limits.nameBytes),
-            "message": described(nullable(string), "Of a long one the end is kept."),
-            "retryable": described(nullable(boolean), "Whether trying again may help (true)."),
-            "retry_after": seconds("How long to rest before that.", upTo: Int(Limits.retryAfterMilliseconds / 1000)),
+            "type": text("A stable, machine-readable error type.", upTo: Limits.nameBytes),
+            "message": described(nullable(string), "The error message. A long message is truncated in the middle."),
+            "retryable": described(nullable(boolean), "Whether the task should be retried. Defaults to true."),
+            "retry_after": seconds(
+                "Seconds to wait before the retry.", upTo: Int(Limits.retryAfterMilliseconds / 1000)),
         ],
     ]
 
@@ -94,11 +99,15 @@ extension Schemas {
     static let leaseProgress: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "progress": ["type": ["number", "null"], "minimum": 0, "maximum": 1, "description": "Of 1."],
-            "note": described(nullable(string), "For those who look at the task. Of a long one the beginning is kept."),
+            "progress": [
+                "type": ["number", "null"], "minimum": 0, "maximum": 1,
+                "description": "The fraction of the work that is done, from 0 to 1.",
+            ],
+            "note": described(nullable(string), "A status message to display with the task. A long note is truncated."),
             "checkpoint": described(
                 [:],
-                "Any JSON of at most \(Limits.checkpointBytes) bytes: the next attempt gets it. Null takes it back."),
+                "Any JSON value up to \(Limits.checkpointBytes) bytes, passed to the next attempt. Null clears the checkpoint."
+            ),
         ],
     ]
 
@@ -113,30 +122,36 @@ extension Schemas {
                 "task": object(
                     [
                         "id": uuid, "task_type": string, "queue": string, "priority": count,
-                        "payload": described([:], "As it was sent."), "run": count, "attempt": count,
+                        "payload": described([:], "The payload, exactly as submitted."), "run": count, "attempt": count,
                         "token": described(
-                            string, "Ordered by its numbers: hand it to systems that can refuse what is older."),
-                        "timeout": described(number, "Seconds that the attempt may take."),
+                            string,
+                            "The fencing token, ordered by its numeric parts. Pass it to external systems so that they can reject stale attempts."
+                        ),
+                        "timeout": described(number, "Time limit for this attempt, in seconds."),
                         "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
                         "submitted_by": nullable(string), "parents": array(["type": "object"]),
-                        "checkpoint": described([:], "What an earlier attempt has left for this one."),
+                        "checkpoint": described([:], "The checkpoint saved by an earlier attempt."),
                         "awaited": described(
-                            array(parent), "What earlier attempts have waited for, and how that ended."),
-                        "paged_parents": described(boolean, "All its parents are at /api/tasks/{id}/parents."),
+                            array(parent),
+                            "The tasks and signals that earlier attempts waited for, with their results or errors."),
+                        "paged_parents": described(
+                            boolean,
+                            "True if the full list of dependencies must be fetched from /api/tasks/{id}/parents."),
                         "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
                     ], optional: ["awaited", "paged_parents"]),
             ])),
         "stop": described(
             array(object(["lease": lease, "reason": words(StoppedLease.Reason.allCases.map(\.name))])),
-            "Those that the worker need not go on with."), "outcomes": array(reference("LeaseVerdict")),
+            "Leases whose tasks the worker should stop."), "outcomes": array(reference("LeaseVerdict")),
     ])
 
     static let leaseVerdict = object([
         "lease": lease,
         "recorded": described(
-            boolean, "Whether it counts: not if the task had an outcome before, or if another worker had it by then."),
-        "status": described(nullable(status), "Of the task; null: it is not kept any more."),
+            boolean,
+            "False if the report was ignored because the task had already finished or was leased to another worker."),
+        "status": described(nullable(status), "The task's status. Null if the task is no longer stored."),
         "next_attempt_at": nullable(time),
-        "error": described(nullable(reference("Problem")), "Nobody knows yet what becomes of it: send it again."),
+        "error": described(nullable(reference("Problem")), "Set if the report could not be confirmed. Send it again."),
     ])
 }

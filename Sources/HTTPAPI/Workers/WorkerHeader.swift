@@ -28,7 +28,7 @@ extension WorkerCard {
         switch members[name] {
         case nil: return nil
         case .text(let text): return text.isEmpty ? nil : text.start(upTo: Limits.cardBytes)
-        default: throw .malformedHeader(.apusWorker, "\(name) must be a text, as in \(name)=\"...\"")
+        default: throw .malformedHeader(.apusWorker, "\(name) must be a string, as in \(name)=\"...\"")
         }
     }
 
@@ -37,7 +37,7 @@ extension WorkerCard {
     ) throws(Problem) -> UInt32? {
         guard let value = members[name] else { return nil }
         guard case .number(let number) = value, let number = UInt32(exactly: number), number <= limit else {
-            throw .malformedHeader(.apusWorker, "\(name) must be a whole number, 0...\(limit)")
+            throw .malformedHeader(.apusWorker, "\(name) must be an integer from 0 to \(limit)")
         }
         return number
     }

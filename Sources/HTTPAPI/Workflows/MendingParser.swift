@@ -24,20 +24,22 @@ enum MendingParser {
     }
 
     private static func steps(_ pointer: String, _ reader: inout FieldReader) throws(JSONError) -> [NewPayload] {
-        guard try reader.next(is: .object, pointer, "an object with a member for each ref") else { return [] }
+        guard try reader.next(is: .object, pointer, "an object keyed by step ref") else { return [] }
         try reader.parser.beginObject()
         var payloads: [NewPayload] = []
         var isFirst = true
         while let ref = try reader.parser.nextKey(isFirst: &isFirst) {
             let place = pointer + ApusHTTPAPI.pointer(to: ref)
             guard let payload = try payload(place, &reader), payloads.count <= Limits.newPayloads else { continue }
-            if payloads.contains(where: { $0.ref == ref }) { reader.report(place, "given twice") }
-            if !(1...Limits.nameBytes).contains(ref.utf8.count) { reader.report(place, "is the ref of no step") }
+            if payloads.contains(where: { $0.ref == ref }) { reader.report(place, "must not appear more than once") }
+            if !(1...Limits.nameBytes).contains(ref.utf8.count) { reader.report(place, "is not a valid step ref") }
             payloads.append(NewPayload(ref: ref, payload: payload))
         }
-        if payloads.count > Limits.newPayloads { reader.report(pointer, "may name \(Limits.newPayloads) steps") }
+        if payloads.count > Limits.newPayloads {
+            reader.report(pointer, "must list at most \(Limits.newPayloads) steps")
+        }
         if payloads.reduce(0, { $0 + $1.payload.count }) > Limits.workflowBytes {
-            reader.report(pointer, "may have payloads of \(Limits.workflowBytes) bytes in all")
+            reader.report(pointer, "must have at most \(Limits.workflowBytes) bytes of payloads in total")
         }
         return payloads
     }
@@ -70,7 +72,7 @@ enum MendingParser {
         } catch {
             throw Problem.malformed(error)
         }
-        guard reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "retry") }
+        guard reader.errors.isEmpty else { throw Problem.invalid(reader.errors, in: "retry request") }
         return value
     }
 }

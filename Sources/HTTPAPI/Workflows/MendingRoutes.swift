@@ -11,9 +11,9 @@ extension Route {
             method: .post, path: "/api/workflows/{id}/retry", scope: .submit,
             operation: Operation(
                 id: "retryWorkflow",
-                summary: "Runs again what has not completed, and what was undone. The rest goes on.",
+                summary: "Retry a workflow. Steps that did not complete or were compensated run again.",
                 parameters: [.workflow], body: "WorkflowRetry", isBodyOptional: true,
-                answers: [.init(status: 202, description: "It goes on.", schema: "WorkflowState")],
+                answers: [.init(status: 202, description: "The workflow has resumed.", schema: "WorkflowState")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
                     .alreadyFinished, .resultExpired, .olderMember, .full, .unavailable, .unconfirmed,
@@ -22,9 +22,9 @@ extension Route {
         Route(
             method: .get, path: "/api/tasks/{id}/parents", scope: .task, patterns: .task,
             operation: Operation(
-                id: "getParents", summary: "How the tasks ended that one has waited for, however many they are.",
-                parameters: [.id, .query("cursor", Schemas.uuid, "next_cursor of the page before.")],
-                answers: [.init(status: 200, description: "A page.", schema: "ParentPage")],
+                id: "getParents", summary: "List the results and errors of a task's dependencies.",
+                parameters: [.id, .query("cursor", Schemas.uuid, "The `next_cursor` of the previous page.")],
+                answers: [.init(status: 200, description: "A page of dependencies.", schema: "ParentPage")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.parents($1) }),
     ]
@@ -33,7 +33,7 @@ extension Route {
 extension Schemas {
     private static let retried: JSONValue = [
         "type": "object", "additionalProperties": false,
-        "properties": ["payload": described([:], "Instead of the one that it had.")],
+        "properties": ["payload": described([:], "A new payload that replaces the original one.")],
     ]
 
     static let ofMending: [String: JSONValue] = [
@@ -44,7 +44,7 @@ extension Schemas {
                 "tasks": [
                     "type": ["object", "null"], "additionalProperties": retried,
                     "maxProperties": .integer(Int64(Limits.newPayloads)),
-                    "description": "Steps that have failed, by their refs.",
+                    "description": "New payloads for failed steps, keyed by step ref.",
                 ]
             ],
         ],
@@ -60,8 +60,8 @@ extension API {
         let payloads = try MendingParser.payloads(of: request)
         let gone = Problem(
             .resultExpired,
-            "workflow \(id) has ended, and not all its steps are kept any more: submit it again. With \"on_task_failure\": "
-                + "\"pause\" a workflow waits for its retry", id: id)
+            "workflow \(id) has finished, and some of its steps are no longer stored; submit it "
+                + "again, and set \"on_task_failure\": \"pause\" to keep a workflow available for retry", id: id)
         let outcome = try await ask(aboutWorkflow: id, gone: gone) {
             // A task that is no workflow must not be run again here.
             _ = try await service.workflow(id)
@@ -71,7 +71,7 @@ extension API {
         if case .refused(let decision, let root) = outcome { throw problem(ofMending: decision, root, id, gone: gone) }
         // Dropped: that it goes on matters more to the client than why the rest cannot be told.
         guard let workflow = try? await service.workflow(id) else {
-            throw Problem(.unconfirmed, "workflow \(id) goes on; how far it is cannot be told now", id: id)
+            throw Problem(.unconfirmed, "workflow \(id) has resumed, but its current state is unavailable", id: id)
         }
         return json(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
     }
@@ -81,20 +81,27 @@ extension API {
     ) -> Problem {
         switch decision {
         case .completed, .ended:
-            Problem(.alreadyFinished, "workflow \(id) is \(root?.status.name ?? "over"): submit it again", id: id)
+            Problem(
+                .alreadyFinished,
+                "workflow \(id) cannot be retried (status \(root?.status.name ?? "unknown")); submit it again", id: id)
         case .notEnded:
             Problem(
-                .wrongState, "workflow \(id) has no failed step, or is undoing its steps: ask when it has ended", id: id
+                .wrongState,
+                "workflow \(id) has no failed step or is still running compensations; retry after it has finished",
+                id: id
             )
         case .beyondMending where root.map({ $0.run > Limits.workflowMends }) ?? false:
-            Problem(.wrongState, "workflow \(id) was retried \(Limits.workflowMends) times: submit it again", id: id)
+            Problem(
+                .wrongState, "workflow \(id) has reached the limit of \(Limits.workflowMends) retries; submit it again",
+                id: id)
         case .beyondMending: gone
         case .noSuchFailure:
-            Problem.invalid("/tasks", "names a step that the workflow does not have, or that has not failed")
+            Problem.invalid("/tasks", "must list only failed steps of this workflow")
         case .full:
             Problem(
-                .full, "the node that owns workflow \(id) has no room for more open tasks", headers: [.retryAfter: "1"])
-        default: Problem.unavailable("workflow \(id) is changing: try again")
+                .full, "the node that owns workflow \(id) has no capacity for more unfinished tasks; try again later",
+                headers: [.retryAfter: "1"])
+        default: Problem.unavailable("workflow \(id) is changing state; try again")
         }
     }
 
@@ -103,7 +110,10 @@ extension API {
         let id = try taskID(request)
         var query = TaskQuery()
         try readPage(try request.query(["cursor"]), into: &query)
-        let gone = Problem(.resultExpired, "task \(id), or its workflow, has ended: its parents are not kept", id: id)
+        let gone = Problem(
+            .resultExpired,
+            "the dependencies of task \(id) are no longer stored, because the task or its workflow has finished", id: id
+        )
         let page = try await ask(about: id, gone: gone) { try await service.parents(of: id, after: query.before) }
         return json(ParentPageDocument(page), reserving: page.parents.reduce(64) { $0 + 128 + ($1.outcome?.cost ?? 0) })
     }

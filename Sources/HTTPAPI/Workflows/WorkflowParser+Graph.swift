@@ -6,7 +6,7 @@ import ApusTaskLedger
 /// Makes a graph of the tasks that were read: their names become places, and cycles are refused.
 extension WorkflowParser {
     mutating func draft(_ known: [String: TaskID]) -> WorkflowDraft {
-        if hasList, hasChain { report("/chain", "\"tasks\" is given too: give one of them") }
+        if hasList, hasChain { report("/chain", "cannot be combined with \"tasks\"") }
         if tasks.isEmpty, errors.isEmpty, !isLast {
             report(hasChain ? "/chain" : "/tasks", "must have at least one task")
         }
@@ -20,28 +20,31 @@ extension WorkflowParser {
             tasks.append(last)
             if tasks.count > Limits.workflowTasks {
                 report(
-                    "/gather", "is one task too many: a workflow may have \(Limits.workflowTasks), this one included")
+                    "/gather",
+                    "exceeds the limit of \(Limits.workflowTasks) tasks per workflow, which includes the gather task")
             }
         }
         if hasMore {
             let gate = TaskSpec(type: TaskSpec.waitType, expiry: Limits.partsPatience)
             tasks.append(Raw(ref: TaskSpec.gateRef, spec: gate, pointer: "/more"))
             if tasks.count > Limits.workflowTasks {
-                report("/more", "is one task too many: the first part may have \(Limits.workflowTasks - 1)")
+                report("/more", "limits the first part of a workflow to \(Limits.workflowTasks - 1) tasks")
             }
         }
         checkGroups()
         var places: [String: Int] = [:]
         tasks.removeAll { known[$0.ref] != nil }
         for (place, task) in tasks.enumerated() where !task.ref.isEmpty {
-            if places[task.ref] != nil { report(task.pointer + "/ref", "two tasks are called \(quoted(task.ref))") }
+            if places[task.ref] != nil {
+                report(task.pointer + "/ref", "must be unique, but another step also has the ref \(quoted(task.ref))")
+            }
             places[task.ref] = places[task.ref] ?? place
         }
         var steps: [WorkflowDraft.Step] = []
         for task in tasks { steps.append(step(task, places, known)) }
         if errors.isEmpty, let cycle = cycle(in: steps) {
             let path = cycle.map { steps[$0].ref }.joined(separator: " -> ")
-            report(tasks[cycle[0]].pointer + "/depends_on", "a cycle: \(path)")
+            report(tasks[cycle[0]].pointer + "/depends_on", "creates a dependency cycle: \(path)")
         }
         return WorkflowDraft(name: name, plan: plan, steps: steps, callbackURL: callbackURL)
     }
@@ -57,8 +60,8 @@ extension WorkflowParser {
         guard arePlain, isOfAll else {
             return report(
                 "/gather",
-                "gathers \(leaves.count) tasks, may gather \(Limits.dependencies): more only if it needs all of them, and "
-                    + "none has \"compensate\" or a group")
+                "would wait for \(leaves.count) steps; more than \(Limits.dependencies) are allowed "
+                    + "only if all must complete and none uses \"compensate\", \"group\" or \"after_group\"")
         }
         for place in places { tasks[place].group = gather.ref }
         gather.afterGroup = gather.ref
@@ -72,21 +75,25 @@ extension WorkflowParser {
             if task.group != nil, task.compensation != nil {
                 report(
                     task.pointer + "/compensate",
-                    "a step of a group cannot have it: let the one that joins them undo all")
+                    "is not allowed on a step in a group; set it on the step that waits for the group")
             }
             guard let awaited = task.afterGroup else {
-                if task.patience != nil { report(task.pointer + "/wait_at_most", "\"after_group\" names no group") }
+                if task.patience != nil { report(task.pointer + "/wait_at_most", "requires \"after_group\"") }
                 continue
             }
-            if task.group != nil { report(task.pointer + "/group", "a step that waits for a group cannot be in one") }
+            if task.group != nil { report(task.pointer + "/group", "cannot be combined with \"after_group\"") }
             if task.spec?.isWait == true {
                 report(
-                    task.pointer + "/after_group", "a task that a client completes cannot have it: put a step between")
+                    task.pointer + "/after_group",
+                    "is not allowed for a task of type \(TaskSpec.waitType); add a step between the group and this task"
+                )
             }
             // Its steps may come later: by a part, or by a step that it depends on.
             if !groups.contains(awaited), !isExtension, !hasMore, task.needs.isEmpty {
-                let nearest = nearestName(to: awaited, among: groups.sorted()).map { ", did you mean \"\($0)\"?" }
-                report(task.pointer + "/after_group", "no task is in the group \(quoted(awaited))" + (nearest ?? ""))
+                let nearest = nearestName(to: awaited, among: groups.sorted()).map { "; did you mean \"\($0)\"?" }
+                report(
+                    task.pointer + "/after_group",
+                    "refers to the group \(quoted(awaited)), which has no steps" + (nearest ?? ""))
             }
         }
     }
@@ -102,14 +109,14 @@ extension WorkflowParser {
             } else if let id = known[name] ?? TaskID(name) {
                 // Two names may be one task: its ref and its id, or the id in capitals.
                 if spec.dependencies.parents.contains(id) {
-                    report("\(task.pointer)/depends_on/\(position)", "given twice")
+                    report("\(task.pointer)/depends_on/\(position)", "must not appear more than once")
                 }
                 spec.dependencies.parents.append(id)
             } else {
                 report(
                     "\(task.pointer)/depends_on/\(position)",
-                    "no task of this workflow is called \(quoted(name))"
-                        + (nearestName(to: name, among: places.keys.sorted()).map { ", did you mean \"\($0)\"?" } ?? "")
+                    "refers to \(quoted(name)), which is not a step of this workflow"
+                        + (nearestName(to: name, among: places.keys.sorted()).map { "; did you mean \"\($0)\"?" } ?? "")
                 )
             }
         }
@@ -127,7 +134,7 @@ extension WorkflowParser {
                 if count > task.needs.count {
                     report(
                         task.pointer + "/gather",
-                        "wants \(count) of the \(task.needs.count) tasks that it depends on")
+                        "must not exceed the number of dependencies (\(task.needs.count)), got \(count)")
                 }
                 spec.dependencies.needed = UInt16(count)
                 spec.dependencies.onFailure = task.policy ?? .fail
@@ -135,7 +142,7 @@ extension WorkflowParser {
         } else if task.gather != nil || task.policy != nil && task.afterGroup == nil {
             report(
                 task.pointer + (task.gather != nil ? "/gather" : "/on_dependency_failure"),
-                "\"depends_on\" names no task")
+                "requires at least one task in \"depends_on\"")
         }
         return WorkflowDraft.Step(ref: task.ref, spec: spec, parents: parents, compensation: task.compensation)
     }

@@ -93,7 +93,7 @@ struct WorkflowParser {
         do {
             let draft = try parse(body, now: now, settings: settings)
             guard draft.idempotency != nil || draft.steps.last?.ref == TaskSpec.gateRef else { return [] }
-            let detail = "may have neither \"idempotency_key\" nor \"more\": its task submits it, once and whole"
+            let detail = "must not set \"idempotency_key\" or \"more\" in a nested workflow"
             return [ProblemDocument.Item(pointer: "", detail: detail)]
         } catch {
             let errors = error.document.errors
@@ -112,7 +112,8 @@ struct WorkflowParser {
         if let problem = keys.problem { report(problem.pointer, problem.detail) }
         guard errors.isEmpty else { throw Problem.invalid(errors, in: "workflow", effect: "nothing was accepted") }
         guard draft.cost <= Limits.workflowBytes else {
-            throw Problem.invalid("/tasks", "must take at most \(Limits.workflowBytes) bytes, take about \(draft.cost)")
+            throw Problem.invalid(
+                "/tasks", "must be at most \(Limits.workflowBytes) bytes in total, got about \(draft.cost)")
         }
         return draft
     }
@@ -137,7 +138,7 @@ struct WorkflowParser {
             let pointer = ApusHTTPAPI.pointer(to: key)
             guard met.insert(key).inserted else {
                 try parser.skipValue()
-                report(pointer, "given twice")
+                report(pointer, "must not appear more than once")
                 continue
             }
             if try parser.peek() == .null {
@@ -165,11 +166,11 @@ struct WorkflowParser {
         case "added_by":
             guard let text = try reader.string(pointer) else { break }
             addedBy = TaskID(text)
-            if addedBy == nil { reader.report(pointer, "must be the id of a step, got \(quoted(text))") }
+            if addedBy == nil { reader.report(pointer, "must be the task ID of a step, got \(quoted(text))") }
         case "name":
             name = try reader.string(pointer)
             if let name, !(1...Limits.metadataValueBytes).contains(name.utf8.count) {
-                reader.report(pointer, "must be 1...\(Limits.metadataValueBytes) bytes")
+                reader.report(pointer, "must be 1 to \(Limits.metadataValueBytes) bytes long")
             }
         case "on_task_failure":
             guard let word = try reader.word(pointer, of: ["stop", "continue", "pause"]) else { break }
@@ -199,7 +200,8 @@ struct WorkflowParser {
         default:
             try reader.parser.skipValue()
             if isExtension, Self.members.contains(key) {
-                reader.report(pointer, "a workflow that exists takes only \"tasks\", \"last\" and \"added_by\"")
+                reader.report(
+                    pointer, "is not allowed when adding to a workflow; use only \"tasks\", \"last\" and \"added_by\"")
             } else {
                 reader.reportUnknown(key, pointer, among: Self.members)
             }
@@ -221,7 +223,7 @@ struct WorkflowParser {
                 if position == Limits.workflowTasks {
                     report(
                         pointer,
-                        "must have at most \(Limits.workflowTasks) tasks: put more into a \"group\", and send them in parts"
+                        "must have at most \(Limits.workflowTasks) tasks; for more, put them in a \"group\" and submit the workflow in parts"
                     )
                 }
                 continue
@@ -229,12 +231,12 @@ struct WorkflowParser {
             let entry = "\(pointer)/\(position)"
             guard try parser.peek() == .object else {
                 try parser.skipValue()
-                report(entry, "must be an object with a \"task_type\"")
+                report(entry, "must be an object with \"task_type\"")
                 continue
             }
             var task = try readTask(entry, defaultRef: isChain ? "\(position + 1)" : nil, &parser)
             if isChain, !task.needs.isEmpty || !task.signals.isEmpty {
-                report(entry + "/depends_on", "a task of a chain waits for the one before it: leave it out")
+                report(entry + "/depends_on", "is not allowed in a chain, where each step waits for the previous one")
             }
             if isChain, let before = tasks.last { task.needs = [before.ref] }
             tasks.append(task)
@@ -275,7 +277,7 @@ struct WorkflowParser {
             }
             guard met.insert(key).inserted else {
                 try parser.skipValue()
-                report(member, "given twice")
+                report(member, "must not appear more than once")
                 continue
             }
             var reader = FieldReader(parser, limit: APILimits.reportedErrors)
@@ -285,7 +287,7 @@ struct WorkflowParser {
                     if (1...Limits.nameBytes).contains(ref.utf8.count) {
                         raw.ref = ref
                     } else {
-                        reader.report(member, "must be 1...\(Limits.nameBytes) bytes")
+                        reader.report(member, "must be 1 to \(Limits.nameBytes) bytes long")
                     }
                 }
             case "depends_on": raw.needs = try names(member, &reader, signals: &raw.signals)
@@ -326,13 +328,13 @@ struct WorkflowParser {
             let entry = "\(pointer)/\(names.count)"
             if try reader.parser.peek() == .object {
                 let signal = try reader.signalParent(entry)
-                if let signal, signals.contains(signal) { reader.report(entry, "given twice") }
+                if let signal, signals.contains(signal) { reader.report(entry, "must not appear more than once") }
                 if let signal { signals.append(signal) }
                 names.append("")
                 continue
             }
-            let name = try reader.string(entry, "the ref of a task") ?? ""
-            if names.contains(name) { reader.report(entry, "given twice") }
+            let name = try reader.string(entry, "a step ref") ?? ""
+            if names.contains(name) { reader.report(entry, "must not appear more than once") }
             names.append(name)
         }
         return names
@@ -356,8 +358,9 @@ struct WorkflowParser {
             guard spec.homeShard == nil else {
                 report(
                     pointer,
-                    "may have no idempotency_key and no ordering_key: a workflow is accepted as a whole, and its graph "
-                        + "is its order" + (spec.unique == nil ? "" : ". Nor can it be unique"))
+                    "must not set " + (spec.unique == nil ? "" : "\"unique\", ")
+                        + "\"idempotency_key\" or \"ordering_key\"; set the idempotency key on the workflow, "
+                        + "and order steps with \"depends_on\"")
                 return nil
             }
             return spec
@@ -376,13 +379,15 @@ struct WorkflowParser {
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout)
         guard !spec.isWait else {
-            report(pointer + "/task_type", "must be one that a handler runs: nobody would know whom to complete")
+            report(
+                pointer + "/task_type",
+                "cannot be \(TaskSpec.waitType) in a compensation or an on_success, on_failure or always task")
             return nil
         }
         guard spec == plain else {
             report(
                 pointer,
-                "may have task_type, payload, queue, priority, max_retries, retry and timeout; nothing else")
+                "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
             return nil
         }
         return FollowUp(

@@ -11,16 +11,17 @@ extension Route {
         Route(
             method: .post, path: "/api/workflows", scope: .submit,
             operation: Operation(
-                id: "submitWorkflow", summary: "Submits tasks that depend on each other: all are accepted, or none.",
+                id: "submitWorkflow", summary: "Submit a workflow. Either all of its tasks are accepted or none.",
                 parameters: [.idempotencyKey, .traceParent, .declared], body: "Workflow",
                 answers: [
                     .init(
-                        status: 202, description: "Accepted; Location tells where it is.", schema: "AcceptedWorkflow"),
+                        status: 202, description: "The workflow was accepted. The Location header has its URL.",
+                        schema: "AcceptedWorkflow"),
                     .init(
                         status: 200,
                         description:
-                            "It was accepted before, for the same bytes under the same idempotency key "
-                            + "(Idempotent-Replayed: true).", schema: "WorkflowState"),
+                            "The request is identical to an earlier one with the same idempotency key (Idempotent-Replayed: true).",
+                        schema: "WorkflowState"),
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
@@ -31,15 +32,15 @@ extension Route {
         Route(
             method: .get, path: "/api/workflows", scope: .read,
             operation: Operation(
-                id: "listWorkflows", summary: "Workflows of the whole cluster, newest first.",
+                id: "listWorkflows", summary: "List workflows across the cluster, newest first.",
                 parameters: Operation.Parameter.workflowFilters + Operation.Parameter.page(of: "Workflows"),
-                answers: [.init(status: 200, description: "A page.", schema: "WorkflowList")],
+                answers: [.init(status: 200, description: "A page of workflows.", schema: "WorkflowList")],
                 problems: [.invalidInput]),
             handler: { try await $0.workflows($1) }),
         Route(
             method: .get, path: "/api/workflows/{id}", scope: .task,
             operation: Operation(
-                id: "getWorkflow", summary: "The graph of a workflow, with the state of every task.",
+                id: "getWorkflow", summary: "Get a workflow, with its dependencies and the state of each task.",
                 parameters: [.workflow],
                 answers: [.init(status: 200, description: "The workflow.", schema: "WorkflowState")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
@@ -47,9 +48,11 @@ extension Route {
         Route(
             method: .get, path: "/api/workflows/{id}/graph", scope: .task,
             operation: Operation(
-                id: "getWorkflowGraph", summary: "A workflow in boxes of like tasks, and what holds it up.",
+                id: "getWorkflowGraph",
+                summary:
+                    "Get a condensed graph of a workflow, with similar tasks combined, and the task that blocks it.",
                 parameters: [.workflow],
-                answers: [.init(status: 200, description: "Its boxes.", schema: "WorkflowGraph")],
+                answers: [.init(status: 200, description: "The graph.", schema: "WorkflowGraph")],
                 problems: [.notFound, .resultExpired, .invalidInput, .unavailable]),
             handler: { try await $0.workflowGraph($1) }),
         Route(
@@ -57,11 +60,12 @@ extension Route {
             operation: Operation(
                 id: "extendWorkflow",
                 summary:
-                    "Adds tasks to a workflow that is not over: all of them, or none. Refs that it has are not added again.",
+                    "Add tasks to an unfinished workflow, all or none. Tasks whose refs already exist are skipped.",
                 parameters: [.workflow, .traceParent, .declared], body: "MoreTasks",
                 answers: [
                     .init(
-                        status: 202, description: "These tasks, and all outside of groups, by ref.",
+                        status: 202,
+                        description: "The refs and IDs of the added tasks and of all steps outside groups.",
                         schema: "ExtendedWorkflow")
                 ],
                 problems: [
@@ -74,9 +78,10 @@ extension Route {
             method: .delete, path: "/api/workflows/{id}", scope: .submit,
             operation: Operation(
                 id: "cancelWorkflow",
-                summary: "Cancels what has not begun. What runs goes on; what has completed is compensated.",
+                summary:
+                    "Cancel a workflow. Waiting steps are cancelled, running steps continue, and completed steps are compensated.",
                 parameters: [.workflow],
-                answers: [.init(status: 202, description: "It was asked to end.", schema: "WorkflowState")],
+                answers: [.init(status: 202, description: "Cancellation was requested.", schema: "WorkflowState")],
                 problems: [.notFound, .alreadyFinished, .invalidInput, .unavailable]),
             handler: { try await $0.cancelWorkflow($1) }),
     ]
@@ -84,7 +89,7 @@ extension Route {
 
 extension Operation.Parameter {
     static let workflow = Self(
-        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The id of a workflow.")
+        name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The workflow ID.")
 }
 
 extension API {
@@ -101,7 +106,7 @@ extension API {
         switch await service.submit(draft) {
         case .accepted(let accepted):
             guard let document = AcceptedWorkflowDocument(accepted, of: draft) else {
-                throw Problem(.internalError, "some tasks of the workflow got no answer")
+                throw Problem(.internalError, "the node did not confirm every task in the workflow")
             }
             return json(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(document.id)"],
@@ -110,16 +115,17 @@ extension API {
         case .refused(.unknownParents(let positions), let step):
             let shift = step.map { draft.steps[$0].parents.count } ?? 0
             throw Problem(
-                .invalidInput, "a task depends on tasks that do not exist; nothing was accepted",
+                .invalidInput, "a step depends on tasks that do not exist; nothing was accepted",
                 errors: positions.map { position in
                     ProblemDocument.Item(
                         pointer: "/tasks/\(step ?? 0)/depends_on/\(position + shift)",
-                        detail: "neither a task of this workflow nor one that exists")
+                        detail: "must be a step of this workflow or the ID of an existing task")
                 })
         case .refused(.unconfirmed(let id), _):
             throw Problem(
                 .unconfirmed,
-                "the node that decides did not answer in time; ask for /api/workflows/\(id) before trying again",
+                "the workflow's owner did not respond in time, so the workflow may "
+                    + "have been accepted; check /api/workflows/\(id) before resubmitting",
                 id: id,
                 headers: [.location: "/api/workflows/\(id)"])
         case .refused(let refusal, _): throw problem(of: refusal, taskType: "")
@@ -138,11 +144,13 @@ extension API {
             return try archived(document, id, headers)
         } catch .expired {
             throw Problem(
-                .resultExpired, "this request was accepted before as workflow \(id), whose result_ttl is over", id: id)
+                .resultExpired, "this request was already accepted as workflow \(id), whose result_ttl has passed",
+                id: id)
         } catch {
             throw Problem(
                 .unavailable,
-                "this request was accepted before as workflow \(id), of which nothing can be told now", id: id,
+                "this request was already accepted as workflow \(id), whose state is currently unavailable; try again",
+                id: id,
                 headers: [.location: "/api/workflows/\(id)", .retryAfter: "1"])
         }
     }
@@ -152,7 +160,7 @@ extension API {
         let id = try taskID(request)
         _ = try request.query([])
         _ = try BodyFormat.of(request.headers, allowsLines: false)
-        let gone = Problem(.alreadyFinished, "workflow \(id) has ended: it takes no more tasks", id: id)
+        let gone = Problem(.alreadyFinished, "cannot add tasks to workflow \(id), because it has finished", id: id)
         var parser = try WorkflowParser(request.body, now: clock(), settings: service.settings, isExtension: true)
         let known = try await ask(aboutWorkflow: id, gone: gone) { try await service.steps(parser.refs, of: id) }
         var draft = try parser.finish(request.body, known: known)
@@ -164,18 +172,19 @@ extension API {
         TraceParent(of: request.headers)?.mark(&draft)
         caller?.mark(&draft)
         try await declareTypes(of: request)
-        let over = Problem(.wrongState, "workflow \(id) is about to end, or has ended: it takes no more tasks", id: id)
+        let over = Problem(
+            .wrongState, "cannot add tasks to workflow \(id), because it is finishing or has finished", id: id)
         var all = known
         // Also if none is new: what is there may not be committed, and is once this is answered.
         switch try await ask(aboutWorkflow: id, gone: gone, { try await service.extend(id, with: draft) }) {
         case .accepted(let ids): for (step, task) in zip(draft.steps, ids) { all[step.ref] = task }
         case .refused(.unknownParents, _):
-            throw Problem.invalid("/tasks", "a task depends on tasks that do not exist; nothing was added")
+            throw Problem.invalid("/tasks", "must depend only on tasks that exist; nothing was added")
         case .refused(let refusal, _): throw problem(of: refusal, taskType: "")
         case .unknownTaskTypes(let types, let nearest): throw unknownTypes(types, nearest)
         case .over: throw over
         case .taken:
-            throw Problem(.wrongState, "another task was given one of these refs just now: try again", id: id)
+            throw Problem(.wrongState, "a concurrent request added a step with one of these refs; try again", id: id)
         case .tooLarge: throw Problem.invalid("/tasks", "\(WorkflowDraft.sizeRule); nothing was added")
         }
         // An owner of Apus 1.2 leaves the step `(more)` open, and may have cancelled it since.
@@ -198,7 +207,7 @@ extension API {
             break
         case .unavailable(let reason): throw .unavailable(reason)
         case .found, .archived, .unknown, .expired:
-            throw .invalid("/added_by", "\(step) is not a step of this workflow")
+            throw .invalid("/added_by", "must be a step of this workflow, got \(step)")
         }
     }
 
@@ -206,14 +215,14 @@ extension API {
         Problem(
             .unknownTaskType,
             Problem.unknownTypes(types, nearest: nearest),
-            errors: [ProblemDocument.Item(pointer: "/tasks", detail: "unknown task types")])
+            errors: [ProblemDocument.Item(pointer: "/tasks", detail: "names an unknown task type")])
     }
 
     /// `GET /api/workflows/{id}`
     func workflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        let gone = Problem(.resultExpired, "workflow \(id) ended, and its result_ttl is over", id: id)
+        let gone = Problem(.resultExpired, "workflow \(id) has finished, and its result_ttl has passed", id: id)
         return try await ask(aboutWorkflow: id, gone: gone) {
             do {
                 let workflow = try await service.workflow(id)
@@ -228,7 +237,7 @@ extension API {
     func workflowGraph(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        let gone = Problem(.resultExpired, "workflow \(id) ended, and its result_ttl is over", id: id)
+        let gone = Problem(.resultExpired, "workflow \(id) has finished, and its result_ttl has passed", id: id)
         let graph = try await ask(aboutWorkflow: id, gone: gone) {
             do {
                 let workflow = try await service.workflow(id)
@@ -237,7 +246,7 @@ extension API {
             } catch Untold.archived(let document) {
                 // Dropped: the client is told, and `GET /api/workflows/{id}` shows what the registry has.
                 guard let workflow = try? JSONDecoder().decode(WorkflowDocument.self, from: Data(document)) else {
-                    throw Problem(.internalError, "the registry's document of workflow \(id) is damaged", id: id)
+                    throw Problem(.internalError, "the record of workflow \(id) in Redis is corrupt", id: id)
                 }
                 return WorkflowGraphDocument(workflow, hold: nil)
             }
@@ -256,7 +265,7 @@ extension API {
     func cancelWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        let ended = Problem(.alreadyFinished, "workflow \(id) has ended: nothing is left to cancel", id: id)
+        let ended = Problem(.alreadyFinished, "workflow \(id) has already finished and cannot be cancelled", id: id)
         try await ask(aboutWorkflow: id, gone: ended) {
             // A task that is no workflow must not be cancelled here.
             _ = try await service.workflow(id)
@@ -264,7 +273,8 @@ extension API {
         }
         // Dropped: that it is cancelled matters more to the client than why the rest cannot be told.
         guard let workflow = try? await service.workflow(id) else {
-            throw Problem.unavailable("workflow \(id) is cancelled; what is left of it cannot be told now")
+            throw Problem.unavailable(
+                "cancellation of workflow \(id) was requested, but its current state is unavailable")
         }
         return json(WorkflowDocument(workflow), status: .accepted, reserving: 512 + 512 * workflow.tasks.count)
     }
@@ -272,7 +282,7 @@ extension API {
     func ask<Value>(
         aboutWorkflow id: TaskID, gone: Problem, _ question: () async throws -> Value
     ) async throws -> Value {
-        let unknown = Problem(.notFound, "there is no workflow \(id)", id: id)
+        let unknown = Problem(.notFound, "workflow \(id) not found", id: id)
         return try await ask(about: id, unknown: unknown, gone: gone, question)
     }
 }

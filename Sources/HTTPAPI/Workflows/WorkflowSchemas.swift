@@ -18,7 +18,7 @@ extension Schemas {
         "anyOf": [
             words(["all", "any"]), ["type": "integer", "minimum": 1, "maximum": .integer(Int64(Limits.dependencies))],
         ],
-        "description": "Of the tasks that it depends on: all have to complete, any one, or so many.",
+        "description": "How many dependencies must complete: `all`, `any`, or a number.",
     ]
 
     static let followUp = submission(in: .followUp)
@@ -26,17 +26,22 @@ extension Schemas {
     static let workflowTask = submission(
         in: .workflow,
         with: [
-            "ref": described(string, "How it is called in this workflow; of a chain by default its number."),
-            "depends_on": described(refs, "Refs of tasks of this workflow, ids of tasks that exist, and signals."),
-            "group": text("It is one of many like it. Only groups take more than 1,000 steps.", upTo: Limits.nameBytes),
-            "after_group": text("It waits for all steps of this group.", upTo: Limits.nameBytes),
+            "ref": described(
+                string,
+                "The step's name within the workflow. In a chain, it defaults to the step's position, starting at 1."),
+            "depends_on": described(
+                refs, "Refs of steps in this workflow, IDs of existing tasks, and signals to wait for."),
+            "group": text(
+                "The group that this step belongs to. Use groups for more than 1,000 steps.", upTo: Limits.nameBytes),
+            "after_group": text("Wait for all steps in this group.", upTo: Limits.nameBytes),
             "wait_at_most": seconds(
-                "With after_group: so long after it was accepted it begins with what is there.",
+                "With `after_group`: stop waiting this many seconds after the step was accepted, and start with the results available.",
                 upTo: Limits.horizonSeconds),
             "gather": policy,
             "compensate": described(
                 nullable(followUp),
-                "Undoes it, should the workflow fail after it has completed: the last first, each with the task's result."
+                "A task that undoes this step if the workflow fails after the step has "
+                    + "completed. Compensations run in reverse order and receive the step's result."
             ),
         ])
 
@@ -51,7 +56,7 @@ extension Schemas {
             "chain": [
                 "type": ["array", "null"], "minItems": 1, "maxItems": .integer(Int64(Limits.workflowTasks)),
                 "items": reference("WorkflowTask"),
-                "description": "Instead of tasks: each waits for the one before it.",
+                "description": "Steps that run in sequence. An alternative to `tasks`.",
             ],
             "gather": described(
                 nullable(
@@ -62,20 +67,25 @@ extension Schemas {
                             "compensate": nullable(followUp), "group": nullable(string),
                             "after_group": nullable(string), "wait_at_most": nullable(number),
                         ])),
-                "A last task, which gets the results of those that nothing else waits for."),
+                "A final task that receives the results of all steps that no other step depends on."),
             "on_task_failure": described(
                 nullable(words(["stop", "continue", "pause"])),
-                "stop (the default): what has not begun is cancelled; continue: what does not depend on it goes on; "
-                    + "pause: the same, and then nothing is undone until somebody retries or cancels it."),
-            "more": described(nullable(boolean), "More parts follow, until one says that it is the last."),
-            "on_success": described(nullable(followUp), "Enqueued when all has completed."),
-            "on_failure": described(nullable(followUp), "Enqueued when it has failed, after the compensations."),
-            "always": described(nullable(followUp), "Enqueued at the end, in any case."),
+                "What happens when a step fails. `stop` (default) cancels the steps that have "
+                    + "not started. `continue` keeps running independent steps. `pause` also keeps "
+                    + "running them, then waits for a retry or cancellation without compensating."),
+            "more": described(
+                nullable(boolean), "More tasks will be added. The workflow stays open until a request sets `last`."),
+            "on_success": described(nullable(followUp), "A task to submit when all steps have completed."),
+            "on_failure": described(
+                nullable(followUp), "A task to submit when the workflow has failed, after its compensations."),
+            "always": described(
+                nullable(followUp), "A task to submit when the workflow finishes, whether or not it succeeded."),
             "callback_url": callbackURL,
             "idempotency_key": described(
-                key, "Stands for the workflow and all its tasks: the same request again is answered with it."),
+                key,
+                "Makes the submission safe to repeat. The same request with this key returns the original workflow."),
             "idempotency_window": seconds(
-                "For how long the key stands for it; a day if it is not given.", upTo: Limits.horizonSeconds),
+                "Seconds to remember the idempotency key. Defaults to one day.", upTo: Limits.horizonSeconds),
         ],
     ]
 
@@ -84,9 +94,11 @@ extension Schemas {
         "properties": [
             "tasks": [
                 "type": "array", "maxItems": .integer(Int64(Limits.workflowTasks)), "items": reference("WorkflowTask"),
-            ], "last": described(nullable(boolean), "It is the last part of a workflow that said \"more\"."),
+            ],
+            "last": described(nullable(boolean), "Marks the last part of a workflow that was submitted with `more`."),
             "added_by": described(
-                nullable(uuid), "The step that adds these. If a retry runs it again, they are removed."),
+                nullable(uuid),
+                "The ID of the step that adds these tasks. If a retry runs that step again, they are removed."),
         ],
     ]
 
@@ -114,7 +126,8 @@ extension Schemas {
                 "task": uuid, "name": string, "reason": words(WorkflowHold.Reason.allCases.map { "\($0)" }),
                 "text": string,
             ])),
-        "The task that holds it up, or by which it has failed. Of several reasons the first in their list is told.")
+        "The task that blocks the workflow or caused it to fail. If "
+            + "several reasons apply, the first in the enumeration is reported.")
 
     static let workflowGraph = object([
         "id": uuid, "name": nullable(string), "status": workflowStatus, "steps": workflowSteps,
@@ -123,14 +136,15 @@ extension Schemas {
             array(
                 object([
                     "index": count, "name": string,
-                    "task_type": described(nullable(string), "null: it has tasks of several types."),
-                    "role": workflowRole, "after": described(array(count), "Earlier boxes that it waits for."),
+                    "task_type": described(nullable(string), "Null if the box contains several task types."),
+                    "role": workflowRole,
+                    "after": described(array(count), "Indexes of the boxes that this box depends on."),
                     "steps": workflowSteps,
                     "tasks": described(
                         array(object(["id": uuid, "name": string, "status": status])),
-                        "\(Limits.tasksOfBox) at most; those that have failed first."),
+                        "Up to \(Limits.tasksOfBox) tasks, failed ones first."),
                 ])),
-            "\(Limits.boxes) at most. \(Limits.boxedTasks) or more tasks of a type that wait for the same boxes are one."
+            "Up to \(Limits.boxes) graph nodes. \(Limits.boxedTasks) or more tasks with the same type and dependencies share one box."
         ),
     ])
 
@@ -138,7 +152,7 @@ extension Schemas {
         [
             "id": uuid, "name": nullable(string), "status": workflowStatus, "node": nullable(string),
             "on_task_failure": words(["stop", "continue", "pause"]), "cancel_requested": boolean,
-            "failed_by": described(nullable(string), "The task by which it fails."), "created_at": time,
+            "failed_by": described(nullable(string), "The step that caused the workflow to fail."), "created_at": time,
             "finished_at": nullable(time), "error": nullable(failure),
             "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
             "progress": workflowSteps,
@@ -152,7 +166,8 @@ extension Schemas {
                     ], optional: ["group", "after_group"])), "edges": array(object(["from": string, "to": string])),
             "groups": described(
                 array(object(["name": string, "steps": workflowSteps])),
-                "Of each only \(Limits.toldOfGroup) steps are in tasks, those that have failed first."),
+                "Step counts for each group. `tasks` lists up to \(Limits.toldOfGroup) steps per group, failed ones first."
+            ),
         ], optional: ["groups"])
 
     static let workflowList = object([
@@ -161,8 +176,9 @@ extension Schemas {
                 "id": uuid, "name": nullable(string),
                 "status": words(["running", "paused", "failing", "completed", "failed", "cancelled"]),
                 "node": nullable(string), "created_at": time, "finished_at": nullable(time),
-                "steps": described(nullable(workflowSteps), "null: its owner does not tell."), "held_by": workflowHold,
+                "steps": described(nullable(workflowSteps), "Null if the workflow's owner did not report step counts."),
+                "held_by": workflowHold,
             ])), "next_cursor": nullable(uuid),
-        "missing": described(array(string), "Nodes that did not answer: what they own is not in here."),
+        "missing": described(array(string), "Nodes that did not respond. Their workflows are not listed."),
     ])
 }
