@@ -99,7 +99,45 @@ public struct RetryDocument: EncodedDocument {
     }
 }
 
-/// Answer of `GET /api/troubles`.
+/// Response of `GET /api/alerts`.
+public struct AlertsDocument: EncodedDocument {
+    public struct Alert: EncodedDocument {
+        public var name: String
+        public var text: String
+        /// `code`, `outside`, `setting`, `capacity` or `cluster`.
+        public var cause: String
+        public var since: Timestamp?
+        public var taskType: String?
+        public var queue: String?
+        public var version: String?
+        public var group: String?
+        /// The task that blocks `orderingKey`.
+        public var taskID: TaskID?
+        public var orderingKey: String?
+
+        enum CodingKeys: String, CodingKey {
+            case name, text, cause, since
+            case taskType = "task_type"
+            case queue, version, group
+            case taskID = "task_id"
+            case orderingKey = "ordering_key"
+        }
+    }
+
+    public var alerts: [Alert]
+    public var missing: [String]
+
+    public init(_ document: TroublesDocument) {
+        alerts = document.troubles.map {
+            Alert(
+                name: $0.name, text: $0.text, cause: $0.whose, since: $0.since, taskType: $0.taskType, queue: $0.queue,
+                version: $0.version, group: $0.group, taskID: $0.taskID, orderingKey: $0.orderingKey)
+        }
+        missing = document.missing
+    }
+}
+
+/// Response of the deprecated `GET /api/troubles`, which is the only form that a node of version 1.2 serves.
 public struct TroublesDocument: EncodedDocument {
     public struct Line: EncodedDocument {
         public var name: String
@@ -111,11 +149,15 @@ public struct TroublesDocument: EncodedDocument {
         public var queue: String?
         public var version: String?
         public var group: String?
+        public var taskID: TaskID?
+        public var orderingKey: String?
 
         enum CodingKeys: String, CodingKey {
             case name, text, whose, since
             case taskType = "task_type"
             case queue, version, group
+            case taskID = "task_id"
+            case orderingKey = "ordering_key"
         }
     }
 
@@ -126,7 +168,8 @@ public struct TroublesDocument: EncodedDocument {
         troubles = report.troubles.map {
             Line(
                 name: $0.name.rawValue, text: $0.text, whose: $0.whose.rawValue, since: $0.since, taskType: $0.taskType,
-                queue: $0.queue, version: $0.version, group: $0.group?.description)
+                queue: $0.queue, version: $0.version, group: $0.group?.description, taskID: $0.task,
+                orderingKey: $0.orderingKey)
         }
         missing = report.missing.map(\.rawValue)
     }

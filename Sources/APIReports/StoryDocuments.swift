@@ -54,6 +54,40 @@ extension EventsDocument.Event {
 
 /// Answer of `GET /api/tasks/{id}/why`: why a task does not run.
 public struct WhyDocument: EncodedDocument {
+    /// A task, signal or limit that keeps the task from running. Fields that do not apply are left out.
+    public struct Blocker: Hashable, Sendable, Codable, JSONWritable {
+        /// `task`, `signal` or `limit`.
+        public var kind: String
+        public var id: TaskID?
+        public var name: String?
+        public var taskType: String?
+        public var queue: String?
+        public var status: String?
+        public var error: TaskDocument.Failure?
+        public var runAt: Timestamp?
+        public var value: Double?
+
+        enum CodingKeys: String, CodingKey {
+            case kind, id, name, queue, status, error, value
+            case taskType = "task_type"
+            case runAt = "run_at"
+        }
+
+        public func write(to json: inout JSONWriter) {
+            json.object(CodingKeys.self) { object in
+                object.put(.kind, kind)
+                if let id { object.put(.id, id) }
+                if let name { object.put(.name, name) }
+                if let taskType { object.put(.taskType, taskType) }
+                if let queue { object.put(.queue, queue) }
+                if let status { object.put(.status, status) }
+                if let error { object.put(.error, error) }
+                if let runAt { object.put(.runAt, runAt) }
+                if let value { object.put(.value, value) }
+            }
+        }
+    }
+
     public var id: TaskID
     /// Nil: its owner cannot be asked.
     public var status: String?
@@ -72,11 +106,13 @@ public struct WhyDocument: EncodedDocument {
     public var waitsFor: [TaskID]
     /// The name of a `WaitReason`; nil: it does not wait.
     public var waiting: String?
+    /// Nil in the response of a node of version 1.2.
+    public var blockers: [Blocker]?
 
     enum CodingKeys: String, CodingKey {
         case id, status, node, reason, detail, ahead, until
         case waitsFor = "waits_for"
-        case waiting
+        case waiting, blockers
     }
 
     public init(_ story: TaskStory) {
@@ -94,5 +130,13 @@ public struct WhyDocument: EncodedDocument {
         until = explanation.until
         waitsFor = explanation.waitsFor
         waiting = explanation.waiting?.name
+        blockers = explanation.blockers.map { blocker in
+            Blocker(
+                kind: blocker.kind.rawValue, id: blocker.id, name: blocker.name, taskType: blocker.taskType,
+                queue: blocker.queue,
+                status: blocker.status?.name,
+                error: blocker.error.map { TaskDocument.Failure($0, of: blocker.taskType) },
+                runAt: blocker.runAt, value: blocker.value)
+        }
     }
 }

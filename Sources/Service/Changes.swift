@@ -19,6 +19,10 @@ public struct DeadLetterChange: Sendable, Hashable {
     /// The type of the last failure, or a part of its message.
     public var error: String?
     public var group: ErrorGroupID?
+    /// Only tasks that finished at or after this time.
+    public var endedSince: Timestamp?
+    /// Only tasks that finished before this time.
+    public var endedBefore: Timestamp?
 
     public init(
         isPurge: Bool, queue: String? = nil, taskType: String? = nil, age: Duration? = nil, error: String? = nil
@@ -151,6 +155,10 @@ public struct Explanation: Sendable, Hashable {
     public var waitsFor: [TaskID]
     /// Under which sums count it; nil: it does not wait.
     public var waiting: WaitReason?
+    /// What keeps the task from running: at most `Limits.blockers`.
+    public var blockers: [Blocker] = []
+    /// Set if `detail` names other tasks.
+    var sentence: BlockerSentence?
 
     public init(
         reason: Reason, detail: String, ahead: Int? = nil, until: Timestamp? = nil, waitsFor: [TaskID] = []

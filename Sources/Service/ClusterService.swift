@@ -47,6 +47,8 @@ public protocol ClusterService: Sendable {
     func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview
     /// Errors by their cause, of a queue or a type if the query names one.
     func errors(_ query: TaskQuery) async -> ErrorOverview
+    /// Groups tasks that were just retried one by one, so that `outcome(of:)` can count them. Nil if there are none.
+    func trackRetry(of ids: [TaskID]) async -> RetryID?
     func outcome(of retry: RetryID) async -> RetryOutcome
     func troubles() async -> TroubleReport
     /// What has happened to a task, and why it does not run.
@@ -436,6 +438,10 @@ public struct TaskQuery: Sendable, Hashable {
     public var workflow: TaskID?
     /// Only tasks whose last error is of this group.
     public var group: ErrorGroupID?
+    /// Only tasks that finished at or after this time.
+    public var endedSince: Timestamp?
+    /// Only tasks that finished before this time.
+    public var endedBefore: Timestamp?
 
     public init(
         statuses: Set<TaskStatus> = [], queue: String? = nil, taskType: String? = nil, age: Duration? = nil,

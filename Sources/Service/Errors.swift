@@ -64,3 +64,7 @@ public struct TaskSums: Sendable, Hashable {
         self.reasons = reasons
     }
 }
+
+extension ClusterService {
+    public func trackRetry(of ids: [TaskID]) async -> RetryID? { nil }
+}

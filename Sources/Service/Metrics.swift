@@ -78,3 +78,30 @@ extension Metric {
         Metric(name, kind, help, values.map { Series([Label(label, $0)], .number($1)) })
     }
 }
+
+extension [Metric] {
+    /// The current name of each renamed metric, by its released name.
+    private static var renamed: [String: String] {
+        [
+            "apus_concerns": "apus_warnings", "apus_takeovers_total": "apus_failovers_total",
+            "apus_registry_connected": "apus_redis_connected", "apus_registry_need_bytes": "apus_redis_need_bytes",
+            "apus_registry_unwritten_results": "apus_redis_unwritten_results",
+            "apus_http_refusals_total": "apus_http_rejections_total", "apus_reaches_majority": "apus_quorum_reachable",
+            "apus_open": "apus_unauthenticated", "apus_ignored_total": "apus_ignored_errors_total",
+        ]
+    }
+
+    /// Repeats each renamed metric under its released name, so that existing dashboards and alert rules keep working.
+    public var withDeprecatedNames: [Metric] {
+        let renamed = Self.renamed
+        return flatMap { metric -> [Metric] in
+            guard let (old, new) = renamed.first(where: { $0.key == metric.name || $0.value == metric.name }) else {
+                return [metric]
+            }
+            return [
+                Metric(new, metric.kind, metric.help, metric.series),
+                Metric(old, metric.kind, "Deprecated: use \(new). \(metric.help)", metric.series),
+            ]
+        }
+    }
+}

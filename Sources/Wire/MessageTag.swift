@@ -56,6 +56,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case sheetPart = 69
     case errors = 79
     case retried = 80
+    /// Any node asks an owner for the ordering keys whose first task has blocked the others for a long time.
+    case stalledKeys = 87
 
     // Messages without an answer.
     /// Also as a request, where no link is: answered by an empty frame.

@@ -3,7 +3,7 @@ public import ApusPrimitives
 /// What a node can read beyond its first versions. A view whose vocabulary is greater than a node's own is refused by it.
 extension Limits {
     /// This version reads all up to this number.
-    public static let vocabulary = vocabularyOfRetryRules
+    public static let vocabulary = vocabularyOfAlerts
     public static let vocabularyOfApps: UInt64 = 1
     public static let vocabularyOfTokens: UInt64 = 2
     /// The questions about the past, errors and the steps of workflows.
@@ -12,4 +12,6 @@ extension Limits {
     public static let vocabularyOfWaits: UInt64 = 4
     /// The owner retries a step together with its workflow. Nodes only report this level: no view needs it.
     public static let vocabularyOfRetryRules: UInt64 = 5
+    /// The request for stalled ordering keys, and filters by finish time. Nodes only report this level: no view needs it.
+    public static let vocabularyOfAlerts: UInt64 = 6
 }

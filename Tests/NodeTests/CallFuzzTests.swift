@@ -58,7 +58,7 @@ import Testing
             fuzz(.sheets), fuzz(.sheetPart), fuzz(.sums), fuzz(.ended), fuzz(.hidden),
             fuzz(.status), fuzz(.order), fuzz(.schedules), fuzz(.pushPull), fuzz(.permit), fuzz(.installed),
             fuzz(.evidence), fuzz(.view), fuzz(.pulse), fuzz(.moments), fuzz(.detour), fuzz(.mending), fuzz(.tokenless),
-            fuzz(.keys),
+            fuzz(.keys), fuzz(.stalledKeys),
         ]
         #expect(Set(tags) == Set(MessageTag.allCases), "a new message needs its `fuzz` above")
         #expect(counts.count { $0 > 0 } > counts.count / 2, "\(counts)")

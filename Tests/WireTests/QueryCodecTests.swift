@@ -20,7 +20,7 @@ import Testing
             .sheets: 73, .sums: 74, .ended: 75, .hidden: 76, .sheetPart: 69,
             .visit: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
             .detour: 65, .tokenless: 70, .keys: 71, .mending: 72,
-            .errors: 79, .retried: 80,
+            .errors: 79, .retried: 80, .stalledKeys: 87,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)

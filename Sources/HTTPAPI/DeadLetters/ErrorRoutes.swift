@@ -13,31 +13,49 @@ extension Route {
             operation: Operation(
                 id: "listErrors",
                 summary:
-                    "Errors by their cause: of dead letters, of tasks that retry, and of the last hour's attempts.",
+                    "List error groups across dead letters, retrying tasks and the last hour's failed attempts.",
                 parameters: [
-                    .query("queue", ["type": "string"], "Only those of this queue."),
-                    .query("task_type", ["type": "string"], "Only those of this type."),
+                    .query("queue", ["type": "string"], "Filter by queue."),
+                    .query("task_type", ["type": "string"], "Filter by task type."),
                     .query(
-                        "text", Schemas.searchedText, "Only groups with this in a name, their cause or their place."),
+                        "text", Schemas.searchedText,
+                        "Only groups that contain this text in their task type, error type, cause, code location, queue or version."
+                    ),
                 ],
-                answers: [.init(status: 200, description: "The groups with the most tasks first.", schema: "Errors")],
+                answers: [.init(status: 200, description: "The error groups, largest first.", schema: "Errors")],
                 problems: [.invalidInput]),
             handler: { try await $0.errors($1) }),
         Route(
             method: .get, path: "/api/dead-letters/retries/{retry}", scope: .read,
             operation: Operation(
-                id: "getRetry", summary: "What became of the dead letters that one request has begun again.",
+                id: "getRetry", summary: "Get the progress of a dead-letter retry.",
                 parameters: [
-                    .init(name: "retry", place: "path", schema: Schemas.retryID, description: "`id` of its answer.")
+                    .init(
+                        name: "retry", place: "path", schema: Schemas.retryID,
+                        description: "The `id` from the response to the retry request.")
                 ],
-                answers: [.init(status: 200, description: "How they have ended.", schema: "Retry")],
+                answers: [.init(status: 200, description: "The retried tasks, counted by status.", schema: "Retry")],
                 problems: [.invalidInput]),
             handler: { try await $0.retryOutcome($1) }),
         Route(
-            method: .get, path: "/api/troubles", scope: .read,
+            method: .get, path: "/api/alerts", scope: .read,
             operation: Operation(
-                id: "listTroubles", summary: "What needs a person now, since when, and where the cure is.",
-                answers: [.init(status: 200, description: "None, in a healthy cluster.", schema: "Troubles")],
+                id: "listAlerts", summary: "List the active alerts, with their start time and likely cause.",
+                answers: [
+                    .init(status: 200, description: "The alerts. Empty if nothing needs attention.", schema: "Alerts")
+                ],
+                problems: [.invalidInput]),
+            handler: { api, request in
+                _ = try request.query([])
+                return api.json(AlertsDocument(TroublesDocument(await api.service.troubles())))
+            }),
+        Route(
+            method: .get, path: "/api/troubles", scope: .read, replacedBy: "/api/alerts",
+            operation: Operation(
+                id: "listTroubles", summary: "List the active alerts, with the field `whose` instead of `cause`.",
+                answers: [
+                    .init(status: 200, description: "The alerts. Empty if nothing needs attention.", schema: "Troubles")
+                ],
                 problems: [.invalidInput]),
             handler: { api, request in
                 _ = try request.query([])
@@ -60,14 +78,18 @@ extension API {
         _ = try request.query([])
         guard let id = RetryID(request.parameter) else {
             throw Problem.invalid(
-                "retry", "must be `id` of the answer to a retry, such as 5f3a9c01-37, got \(quoted(request.parameter))")
+                "retry", "must be the `id` from a retry response, such as 5f3a9c01-37, got \(quoted(request.parameter))"
+            )
         }
         return json(RetryDocument(await service.outcome(of: id)))
     }
 }
 
 extension Schemas {
-    static let ofErrors: [String: JSONValue] = ["Errors": errors, "Retry": retried, "Troubles": troubles]
+    static let ofErrors: [String: JSONValue] = [
+        "Errors": errors, "Retry": retried, "Alerts": alerts("alerts", cause: "cause"),
+        "Troubles": alerts("troubles", cause: "whose"),
+    ]
 
     static let errorGroup: JSONValue = ["type": "string", "pattern": "^[0-9a-fA-F]{8}$"]
     static let retryID: JSONValue = ["type": "string", "pattern": "^[1-9a-f][0-9a-f]{0,15}-(0|[1-9][0-9]{0,8})$"]
@@ -78,57 +100,71 @@ extension Schemas {
 
     static let failure = object([
         "type": string, "message": string, "retryable": boolean,
-        "cause": described(string, "The one line of the message that says what is wrong."),
-        "place": described(nullable(string), "File, line and function in the user's own code."),
-        "version": described(nullable(string), "The app of the worker, if the message names it."),
-        "trace": described(nullable(string), "The rest of the message."),
-        "group": described(nullable(errorGroup), "Of /api/errors; only in the error of the task itself."),
+        "cause": described(string, "The line of the message that states the error."),
+        "place": described(nullable(string), "The file, line and function in your application's code."),
+        "version": described(nullable(string), "The worker's app version, if the message includes it."),
+        "trace": described(nullable(string), "The rest of the message, usually a stack trace."),
+        "group": described(nullable(errorGroup), "The error's group in /api/errors. Set only for a task's own error."),
     ])
 
     static let taskSums = object([
-        "accepted": described(count, "Since the cluster was founded: the sum of the other numbers."), "waiting": count,
+        "accepted": described(
+            count, "Tasks accepted since the cluster was created. This is the sum of the other counts."),
+        "waiting": count,
         "running": count, "completed": count, "failed": count, "cancelled": count, "expired": count,
-        "reasons": described(waitReasons, "Why tasks wait."),
-        "is_whole": described(boolean, "False: the owner of some tasks did not answer."),
+        "reasons": described(waitReasons, "Waiting tasks, counted by reason."),
+        "is_whole": described(boolean, "False if a node did not respond, so that the counts are incomplete."),
     ])
 
     private static let errors = object([
         "errors": array(
             object([
-                "id": described(errorGroup, "As `group` of a filter it chooses these tasks."), "task_type": string,
-                "type": described(string, "Of the exception."), "cause": described(string, "Of the newest failure."),
-                "pattern": described(string, "The cause with a * for each number, time, id and quotation."),
-                "place": nullable(string), "failed": described(count, "Dead letters now."),
-                "retrying": described(count, "Tasks that rest after this error now."),
-                "attempts": described(count, "Failed attempts that the present owners have seen."), "first": time,
+                "id": described(errorGroup, "Pass this as the `group` filter to select the group's tasks."),
+                "task_type": string,
+                "type": described(string, "The exception or error type."),
+                "cause": described(string, "The cause of the most recent failure."),
+                "pattern": described(
+                    string, "The cause, with each number, time, ID and quoted string replaced by `*`."),
+                "place": nullable(string), "failed": described(count, "Dead letters with this error."),
+                "retrying": described(count, "Tasks waiting to retry after this error."),
+                "attempts": described(count, "Failed attempts seen by the tasks' current owners."), "first": time,
                 "last": time,
                 "minutes": described(
-                    array(count), "Failed attempts in each minute of the last hour, the oldest first."),
-                "versions": described(array(string), "Up to \(Limits.namesOfGroup)."),
-                "queues": described(array(string), "Up to \(Limits.namesOfGroup)."),
-                "sample": described(uuid, "The task that failed last."),
+                    array(count), "Failed attempts per minute over the last hour, oldest first."),
+                "versions": described(array(string), "Up to \(Limits.namesOfGroup) affected app versions."),
+                "queues": described(array(string), "Up to \(Limits.namesOfGroup) affected queues."),
+                "sample": described(uuid, "The task that failed most recently."),
             ])),
         "unseen": described(
             count,
-            "Tasks in no group: beyond \(Limits.errorGroups) groups, or \(Limits.groupedRetries) tasks of an owner that retry."
+            "Tasks left ungrouped because of the limits of \(Limits.errorGroups) groups and \(Limits.groupedRetries) retrying tasks per node."
         ),
         "missing": missing,
     ])
 
     private static let retried = object([
-        "id": string, "count": described(count, "The sum of the other numbers."), "open": count, "completed": count,
+        "id": string, "count": described(count, "The number of retried tasks. This is the sum of the other counts."),
+        "open": count, "completed": count,
         "failed": count, "cancelled": count,
-        "unknown": described(count, "They have changed owners since, or 8 later retries have come."),
+        "unknown": described(
+            count, "Tasks that are no longer tracked, because they changed owners or 8 newer retries were started."),
         "missing": missing,
     ])
 
-    private static let troubles = object([
-        "troubles": array(
-            object([
-                "name": words(Trouble.Name.allCases.map(\.rawValue)), "text": string,
-                "whose": described(words(Trouble.Whose.allCases.map(\.rawValue)), "Where the cure is."),
-                "since": nullable(time), "task_type": nullable(string), "queue": nullable(string),
-                "version": nullable(string), "group": nullable(errorGroup),
-            ])), "missing": missing,
-    ])
+    private static func alerts(_ list: String, cause: String) -> JSONValue {
+        object([
+            list: array(
+                object([
+                    "name": words(Trouble.Name.allCases.map(\.rawValue)), "text": string,
+                    cause: described(
+                        words(Trouble.Whose.allCases.map(\.rawValue)),
+                        "The likely cause: your code, an outside service, a setting, too little capacity, or the cluster itself."
+                    ),
+                    "since": nullable(time), "task_type": nullable(string), "queue": nullable(string),
+                    "version": nullable(string), "group": nullable(errorGroup),
+                    "task_id": described(nullable(uuid), "For `stalled_key`, the task that blocks the ordering key."),
+                    "ordering_key": described(nullable(string), "For `stalled_key`, the blocked ordering key."),
+                ])), "missing": missing,
+        ])
+    }
 }

@@ -37,7 +37,7 @@ extension Route {
 extension API {
     /// `GET /metrics`
     func metrics() async -> Response {
-        let text = MetricsText(await service.metrics() + requests.metrics)
+        let text = MetricsText(await (service.metrics() + requests.metrics).withDeprecatedNames)
         return Response(status: .ok, headers: [.contentType: MetricsText.contentType], body: text.bytes)
     }
 

@@ -3,6 +3,7 @@ import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusViews
 import ApusWebServer
 import HTTPTypes
 
@@ -198,7 +199,13 @@ extension API {
         let id = try taskID(request)
         _ = try request.query([])
         do {
-            return json(WhyDocument(try await service.story(of: id)))
+            var story = try await service.story(of: id)
+            if let token = confined {
+                story.explanation = story.explanation.restricted { task in
+                    task.type != WorkflowDraft.taskType && token.covers(queue: task.queue) && token.covers(type: task.type)
+                }
+            }
+            return json(WhyDocument(story))
         } catch {
             switch error {
             case .archived, .expired:
@@ -207,7 +214,8 @@ extension API {
             case .unknown: throw unknownTask(id)
             // The very thing that is asked for.
             case .unavailable(let reason), .unconfirmed(let reason):
-                return json(WhyDocument(id, Explanation(reason: .ownerUnreachable, detail: reason)))
+                let detail = "The task's state is unknown: \(reason)."
+ return json(WhyDocument(id, Explanation(reason: .ownerUnreachable, detail: detail)))
             }
         }
     }

@@ -18,7 +18,7 @@ extension Schemas {
         for field in TaskField.allCases where place.map(field.isAllowed) ?? true {
             properties[field.rawValue] = sent(field)
             for name in field.names.dropFirst() {
-                properties[name] = described(sent(field), "The same as \(field.rawValue).")
+                properties[name] = described(sent(field), "Alias of `\(field.rawValue)`.")
             }
         }
         return [
@@ -31,22 +31,23 @@ extension Schemas {
     private static let accepted = object(
         [
             "id": uuid, "status": status, "task_type": string, "queue": string, "priority": count,
-            "node": described(string, "The owner: the node that decides about the task."),
+            "node": described(string, "The node that owns the task."),
             "durability": object([
                 "level": words(["replicated", "degraded", "local"]),
-                "holders": described(array(string), "The nodes that hold the task, the owner first."),
+                "holders": described(array(string), "The nodes that store the task, starting with the owner."),
             ]), "created_at": time,
             "taken_in": described(
-                boolean, "With a unique key: whether a task that was there has taken the request in."),
+                boolean, "Present with `unique`: whether the submission was merged into an existing task."),
         ], optional: ["taken_in"])
 
     private static let batchResult = object([
         "accepted": count, "rejected": count,
         "durability": described(
-            nullable(words(["replicated", "degraded", "local"])), "The weakest of the accepted tasks."),
+            nullable(words(["replicated", "degraded", "local"])),
+            "The lowest durability level among the accepted tasks."),
         "results": array([
             "oneOf": [object(["id": uuid]), object(["error": reference("Problem")])],
-            "description": "In the order of the tasks. Pointers are relative to the task.",
+            "description": "One entry per task, in request order. Error pointers are relative to the task.",
         ]),
     ])
 
@@ -54,32 +55,37 @@ extension Schemas {
 
     private static let taskProperties: [String: JSONValue] = told.merging([
         "id": uuid, "status": status, "node": nullable(string), "attempt": count,
-        "run": described(count, "A manual retry begins a new one."), "interruptions": count, "created_at": time,
+        "run": described(count, "The run number, starting at 1. Each manual retry starts a new run."),
+        "interruptions": count, "created_at": time,
         "run_at": nullable(time), "started_at": nullable(time), "finished_at": nullable(time),
         "expires_at": nullable(time), "worker": nullable(string), "stolen_by": nullable(string),
         "idempotency_key": nullable(string), "ordering_key": nullable(string),
-        "schedule": described(nullable(string), "The schedule whose firing it is, if any."),
-        "scheduled_for": described(nullable(time), "The time for which that has fired."),
-        "cancel_requested": boolean, "workflow": described(nullable(uuid), "The workflow that it belongs to."),
+        "schedule": described(nullable(string), "The schedule that created the task, if any."),
+        "scheduled_for": described(nullable(time), "The scheduled time of the run that created the task."),
+        "cancel_requested": boolean,
+        "workflow": described(nullable(uuid), "The workflow that the task belongs to, if any."),
         "duplicates_discarded": count,
         "error": nullable(failure),
         "progress": described(
             nullable(
                 object([
-                    "fraction": number, "note": nullable(string), "at": described(time, "When it was said."),
-                ])), "Of the attempt that runs, as its handler says; null: it does not."),
+                    "fraction": number, "note": nullable(string),
+                    "at": described(time, "When the progress was reported."),
+                ])), "Progress reported by the running attempt, or null if there is none."),
         "depends_on": array(uuid),
         "on_dependency_failure": nullable(words(TaskDependencies.FailurePolicy.allCases.map(\.name))),
         "parents": described(
             array(parent),
-            "The tasks of depends_on, as the task sees them; status is null until one has ended. A result that is too large to be "
-                + "handed on is left out."),
+            "The state of each task in `depends_on`. `status` is null until the dependency finishes. A result that is too large "
+                + "to pass on inline is omitted."),
         "callback": described(
             nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
-            "Who is told of its end: the task that tells exists once this one has ended. Its status is known while a "
-                + "ledger has both, and is not in listings."),
+            "The webhook. `task_id` is the delivery task, which is created when this task finishes. `status` is the delivery "
+                + "task's status; it is null in lists and after either task has been evicted."),
         "unique": object(["key": string, "on_repeat": string, "requests": count]),
-        "awaited": described(array(parent), "What its attempts have waited for; status is null if that has not ended."),
+        "awaited": described(
+            array(parent),
+            "The tasks and signals that the task's attempts have waited for. `status` is null until one finishes."),
         "group": string, "after_group": string,
     ]) { $1 }
 
@@ -94,28 +100,31 @@ extension Schemas {
     private static let anything: JSONValue = [:]
 
     private static let taskSummary = object(
-        taskProperties.merging(["waiting": described(nullable(waitReason), "Why it waits; null: it does not.")]) { $1 },
+        taskProperties.merging([
+            "waiting": described(nullable(waitReason), "Why the task is waiting, or null if it is not.")
+        ]) { $1 },
         optional: seldom)
 
     private static let task = object(
         taskProperties.merging([
             "payload": anything,
-            "checkpoint": described(anything, "What an attempt has left for the next one."),
+            "checkpoint": described(anything, "State that an attempt saved for the next attempt."),
             "result": described(
                 anything,
-                "What the task returned. If it is null and result_bytes is not, the nodes that keep it cannot be asked now; or, if "
-                    + "there are none, it is lost with their disks."
+                "The task's result. If it is null while `result_bytes` is not, the nodes in `result_holders` are unreachable; if "
+                    + "`result_holders` is empty, the result was lost with their disks."
             ),
             "result_bytes": nullable(count),
             "result_holders": described(
-                array(string), "The nodes that keep a large result; none: it is with the task, or lost."),
+                array(string),
+                "The nodes that store a large result. Empty if the result is stored with the task or was lost."),
         ]) { $1 }, optional: seldom)
 
     private static let taskList = object([
         "tasks": array(reference("TaskSummary")), "next_cursor": nullable(uuid),
         "searched_until": described(
             nullable(uuid),
-            "The search stopped here before the page was full, since it had looked at many tasks: the cursor to go on from."
+            "Set if the search reached its scan limit before the page was full. Pass it as `cursor` to continue."
         ),
         "missing": missing,
     ])
@@ -123,7 +132,8 @@ extension Schemas {
     static let change: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
-            "priority": priority, "run_at": described(nullable(time), "Not started before; null: at once."),
+            "priority": priority,
+            "run_at": described(nullable(time), "The earliest start time, or null to start immediately."),
         ],
     ]
 
@@ -132,35 +142,63 @@ extension Schemas {
         "events": array(
             object([
                 "at": time, "event": words(TaskTransition.Kind.allCases.map(\.rawValue)),
-                "node": described(nullable(string), "Null: the owner of that time decided it by itself."), "run": count,
+                "node": described(
+                    nullable(string), "The node or worker involved, or null if the task's owner acted on its own."),
+                "run": count,
                 "attempt": nullable(count),
-                "term": described(nullable(count), "Of the ledger, when the attempt was granted."),
-                "priority": described(nullable(count), "What a change has set."),
-                "counts": described(nullable(boolean), "Whether an interruption counts towards poison."),
+                "term": described(
+                    nullable(count),
+                    "The ownership term in which the attempt was leased. It increases when the task changes owners."),
+                "priority": described(nullable(count), "The new priority, for a `changed` event."),
+                "counts": described(nullable(boolean), "Whether the interruption counts toward the poison task limit."),
                 "error": nullable(failure),
             ])),
-        "cut": described(count, "Earlier attempts, changes and runs that are not kept any more."),
+        "cut": described(count, "The number of older attempts, changes and runs that are no longer retained."),
     ])
 
+    private static let blocker = object(
+        [
+            "kind": words(Blocker.Kind.allCases.map(\.rawValue)),
+            "id": described(uuid, "The blocking task, or the task that represents the signal."),
+            "name": described(
+                string,
+                "The signal's name, the step's `ref`, or the limit: `rate_limit`, `concurrency`, `queue_paused`, `type_limit` or "
+                    + "`breaker_open`."),
+            "task_type": described(string, "The type of the task or limit. An approval has the type `apus.wait`."),
+            "queue": described(string, "The queue of the task or limit."), "status": status, "error": failure,
+            "run_at": described(time, "When the task is due, or when the circuit breaker allows a trial task."),
+            "value": described(number, "The limit, in tasks per second, concurrent tasks or consecutive failures."),
+        ], optional: ["id", "name", "task_type", "queue", "status", "error", "run_at", "value"])
+
     static let why = object([
-        "id": uuid, "status": described(nullable(status), "Null: its owner cannot be asked."), "node": nullable(string),
-        "reason": words(Explanation.Reason.allCases.map(\.rawValue)), "detail": string,
-        "ahead": described(nullable(count), "Ready tasks that come first."),
-        "until": described(nullable(time), "When the reason is over, if that is known."),
-        "waits_for": described(array(uuid), "The tasks whose end it waits for."),
+        "id": uuid,
+        "status": described(nullable(status), "Null if the task's owner is unreachable or the task has been evicted."),
+        "node": nullable(string),
+        "reason": words(Explanation.Reason.allCases.map(\.rawValue)),
+        "detail": described(string, "A human-readable explanation. Its wording can change between releases."),
+        "ahead": described(nullable(count), "The number of tasks that run before this one."),
+        "until": described(nullable(time), "When the wait ends, if that is known."),
+        "waits_for": described(array(uuid), "The unfinished tasks that this task depends on."),
         "waiting": described(
-            nullable(waitReason), "Under which reason lists and sums have it; null: it does not wait."),
+            nullable(waitReason),
+            "The wait reason as shown in task lists and totals, or null if the task is not waiting."),
+        "blockers": described(
+            array(blocker),
+            "Up to \(Limits.blockers) tasks, signals or limits that block the task. For an ordering key, this is the key's first "
+                + "task. A restricted token gets no details of tasks outside its queues and types."),
     ])
 
     static let cancelled = object([
-        "dry_run": described(boolean, "Whether they were only counted."),
-        "cancelled": described(count, "They waited, and will not run."),
-        "stopping": described(count, "They run, and were asked to stop."),
+        "dry_run": described(boolean, "Whether the tasks were only counted, not cancelled."),
+        "cancelled": described(count, "Waiting tasks that were cancelled."),
+        "stopping": described(count, "Running tasks that were asked to stop."),
         "next_cursor": described(
-            nullable(uuid), "Older tasks may fit as well: ask again with this `cursor`. Null: all were looked at."),
+            nullable(uuid),
+            "Set if older tasks may also match; repeat the request with it as `cursor`. Null if all tasks were checked."
+        ),
         "missing": described(
             array(string),
-            "Nodes that did not answer, or whose tasks changed owners meanwhile: some may have been left out. Ask again."
+            "Nodes that did not respond, or whose tasks changed owners during the request. Repeat the request to cover their tasks."
         ),
     ])
 }

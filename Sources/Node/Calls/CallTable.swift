@@ -15,7 +15,9 @@ enum CallTable {
             tag = call.tag
             speaker = call.speaker
             take = { frame, node, peer, reply throws(WireError) in
-                guard reply != nil || Reply.self == Void.self else { throw .invalid("a question that wants no reply") }
+                guard reply != nil || Reply.self == Void.self else {
+                    throw .invalid("request sent as a one-way message")
+                }
                 let request = try call.request.value(of: frame, at: node.now)
                 call.answer(node.colleagues, request, peer) { answer in
                     if let answer { reply?(node.frame(call.reply, call.tag, answer)) }
@@ -30,7 +32,7 @@ enum CallTable {
         // Tasks and their owners.
         Row(.lookup), Row(.list), Row(.groups), Row(.inspect), Row(.cancel), Row(.recall), Row(.wish), Row(.sweep),
         Row(.forward), Row(.keyed), Row(.extend), Row(.workflow), Row(.parents), Row(.parentsEnded),
-        Row(.errors), Row(.retried), Row(.standings), Row(.groupedSteps), Row(.pagedParents),
+        Row(.errors), Row(.retried), Row(.stalledKeys), Row(.standings), Row(.groupedSteps), Row(.pagedParents),
         // Owners, and those who run their tasks.
         Row(.grant), Row(.holds), Row(.claim), Row(.steal), Row(.began), Row(.report), Row(.settled), Row(.noted),
         Row(.serves),

@@ -34,20 +34,20 @@ extension NodeContext {
 
     /// Asks all other nodes at once.
     ///
-    /// - Parameter isNew: nodes of an earlier version are not asked: see `canAsk`.
+    /// - Parameter vocabulary: nodes with a lower one are not asked: see `canAsk`.
     /// - Returns: what they answer, and who does not.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callOthers<Request, Reply>(
-        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool = false
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, vocabulary: UInt64 = 0
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
         let reachable = await told { [self] in $0(Set(peers.values.filter(isReachable))) }
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
             for (name, peer) in peers.sorted(by: { $0.key < $1.key }) {
                 group.addTask { [self] in
                     guard reachable.contains(peer) else { return (name, nil) }
-                    if isNew, await !canAsk(name) { return (name, nil) }
+                    if vocabulary > 0, await !canAsk(name, vocabulary: vocabulary) { return (name, nil) }
                     let answer = await self.call(call, request, of: peer, within: limit)
-                    return (name, value(of: answer, at: .question, "\(name) is missing from a report"))
+                    return (name, value(of: answer, at: .question, "the report omits \(name)"))
                 }
             }
             var answers: [NodeName: Reply] = [:]
@@ -60,7 +60,9 @@ extension NodeContext {
     }
 
     /// Whether a node reads the newest questions. An earlier version would not even refuse them, and the asker would wait.
-    func canAsk(_ name: NodeName) async -> Bool { await told { [self] in past.canAsk(name, $0) } }
+    func canAsk(_ name: NodeName, vocabulary: UInt64 = Limits.vocabularyOfPast) async -> Bool {
+        await told { [self] in past.canAsk(name, vocabulary: vocabulary, $0) }
+    }
 
     /// Has `ask` called on the loop, and returns what it is told. It has to be told something, once.
     func told<Value: Sendable>(
@@ -119,7 +121,7 @@ extension NodeContext {
             frame(call.request, call.tag, content), at: address, within: .seconds(1) + distances.longestAllowance
         ) {
             [self] result in
-            _ = value(of: result, at: .question, "\(address) is told again")
+            _ = value(of: result, at: .question, "the message to \(address) will be resent")
         }
     }
 
@@ -133,7 +135,8 @@ extension NodeContext {
             do throws(WireError) {
                 _ = try codec.value(of: frame, at: now)
             } catch {
-                colleagues.node.stopBecause("it has written a message `\(tag)` that nobody can read: \(error)")
+                colleagues.node.stopBecause(
+                    "internal error: encoded a `\(tag)` message that cannot be decoded: \(error)")
             }
         }
         return frame
@@ -168,7 +171,8 @@ extension NodeContext {
                 return .success(try call.reply.value(of: frame, at: now))
             } catch {
                 logger.warning(
-                    "answer refused", metadata: ["from": "\(peer)", "to": "\(call.tag)", "reason": "\(error)"])
+                    "cannot decode a response from a peer",
+                    metadata: ["from": "\(peer)", "to": "\(call.tag)", "reason": "\(error)"])
                 return .failure(.timedOut(sent: true))
             }
         }

@@ -20,7 +20,8 @@ extension NodeService {
                     await sleep(Limits.keyPause)
                     continue
                 }
-                throw mayHaveArrived ? .unconfirmed("its owner did not answer in time: it may have been done") : error
+                throw mayHaveArrived
+                    ? .unconfirmed("the task's owner did not respond in time; the change may have been applied") : error
             }
             guard task.spec.isWait else { return .needsNoAnswer }
             guard !task.status.isFinal else {
@@ -42,8 +43,9 @@ extension NodeService {
             }
             guard node.now < deadline, !Task.isCancelled else {
                 throw mayHaveArrived
-                    ? .unconfirmed("\(owner), which owns it, did not answer in time: it may have been done")
-                    : .unavailable("\(owner), which owns it, cannot take it now: nothing was done")
+                    ? .unconfirmed(
+                        "the task's owner, \(owner), did not respond in time; the change may have been applied")
+                    : .unavailable("the task's owner, \(owner), is unavailable, so nothing was changed; try again")
             }
             await sleep(Limits.keyPause)
         }
@@ -60,7 +62,8 @@ extension NodeService {
         case .value(let value):
             let ledger = node.view?.ledgers.first { $0.primary.name == task.owner }?.id ?? LedgerID(1)
             guard let detached = await keep(value, of: AttemptID(ledger: ledger, id: task.id, token: token)) else {
-                throw .unavailable("no node has room for \(value.count) bytes: `apus status` says what takes it")
+                throw .unavailable(
+                    "no node has enough disk space for a value of \(value.count) bytes; see `apus status`")
             }
             return (.value(.detached(detached)), token)
         }
@@ -76,7 +79,7 @@ extension NodeService {
         switch await useNewWords() {
         case nil: break
         case .olderMember(let name):
-            let message = "\(name) runs a version in which no attempt can wait: upgrade it"
+            let message = "\(name) runs an older version that cannot suspend tasks; upgrade it"
             return .failed(TaskFailure(type: "older_member", message: message, isRetryable: true))
         default: return nil
         }
@@ -93,23 +96,4 @@ extension NodeService {
 
 extension OwnedQueue {
     fileprivate func draw() -> UInt64 { owner.draw() }
-}
-
-extension TaskRecord {
-    /// What a blocked task waits for, for people.
-    var hold: String {
-        let open = openParents
-        if isSuspended {
-            let names = awaited.filter(\.isOpen).map { $0.signal.map { "the signal \"\($0)\"" } ?? "task \($0.id)" }
-            return names.count > 3
-                ? "\(names.count) tasks and signals" : names.joined(separator: awaitsAny ? " or " : " and ")
-        }
-        if open.isEmpty, spec.isWorkflow { return "its steps to finish" }
-        if open.isEmpty, awaitsGroup { return "the steps of the group \"\(spec.join?.group ?? "")\"" }
-        if open.isEmpty, spec.isWait {
-            if spec.isGate { return "the last part of its workflow" }
-            return spec.unique.map { "somebody to send the signal \"\($0.key)\"" } ?? "somebody to complete it"
-        }
-        return "the end of \(open.count) of the \(parents.count) tasks that it depends on"
-    }
 }

@@ -59,10 +59,10 @@ extension NodeService {
             case .success(.found(let record)):
                 return TaskSnapshot(record, owner: name, in: view, at: node.now, timestamp: node.timestamp)
             case .success(.unknown(let number)):
-                if number != view?.number { problems[name] = "\(name) is changing its view" }
+                if number != view?.number { problems[name] = "\(name) is applying a membership change" }
             case .success(.forgotten): isForgotten = true
-            case .success(.unsettled): problems[name] = "\(name) has the task, and cannot say yet what has become of it"
-            case .failure(let error): problems[name] = "\(name) does not answer (\(error.sentence))"
+            case .success(.unsettled): problems[name] = "\(name) has the task, but cannot confirm its status yet"
+            case .failure(let error): problems[name] = "cannot reach \(name) (\(error.sentence))"
             }
             return nil
         }
@@ -93,22 +93,23 @@ extension NodeService {
         // The one that had it has said that there is nothing left.
         case .success(nil) where isForgotten: return .expired
         case .success(nil): break
-        case .failure(let error): return .unavailable("the registry, which may have it, does not answer: \(error)")
+        case .failure(let error): return .unavailable("the task may be in Redis, which is unavailable: \(error)")
         }
         // Only who is up to date may say that there is no such task.
         if let reason = await actors.queue.ignorance { return .unavailable(reason) }
         if await actors.queue.mayBeRecovered(id) {
             return .unavailable(
-                "the ledger of task \(id) was just given up, and a node may still return a copy of it: try again")
+                "a forced recovery just removed the owner of task \(id), and another node may still restore it; try again"
+            )
         }
         let away = (view?.ledgers ?? []).filter { !isAvailable($0, view) }
         if !away.isEmpty {
             let ledgers = away.map { ledger in
-                "that of \(ledger.founder.name) (copies: \(ledger.replicas.map(\.name.rawValue).joined(separator: ", ")))"
+                "tasks accepted by \(ledger.founder.name) are stored on \(ledger.replicas.map(\.name.rawValue).joined(separator: ", "))"
             }
             return .unavailable(
-                "no copy of \(away.count == 1 ? "a ledger" : "some ledgers") is here: \(ledgers.joined(separator: "; ")). If the "
-                    + "task is in it, it waits there, and is found again when one of these nodes comes back with its disk"
+                "the task may be on a node that is down (\(ledgers.joined(separator: "; "))); it becomes available "
+                    + "again when one of these nodes restarts with its data directory"
             )
         }
         return problems.isEmpty
@@ -130,7 +131,8 @@ extension NodeService {
             let owner = snapshot.owner ?? node.name
             if let value = await question(snapshot, owner) { return (value, snapshot, owner) }
             guard node.now - began < Limits.ownerPatience else {
-                throw .unavailable("\(owner), which owns it, does not answer, or is handing it over: try again")
+                throw .unavailable(
+                    "the task's owner, \(owner), is not responding or is moving the task to another node; try again")
             }
             await sleep(Limits.ownerPause)
         }
@@ -146,11 +148,11 @@ extension NodeService {
     ///   nobody serves.
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callAll<Request, Reply>(
-        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool = false
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, vocabulary: UInt64 = 0
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
         async let mine = node.call(call, request, at: node.name, within: limit)
-        var (answers, missing) = await node.callOthers(call, request, within: limit, isNew: isNew)
-        answers[node.name] = node.value(of: await mine, at: .question, "\(node.name) is missing from a report")
+        var (answers, missing) = await node.callOthers(call, request, within: limit, vocabulary: vocabulary)
+        answers[node.name] = node.value(of: await mine, at: .question, "the report omits \(node.name)")
         let view = node.view
         missing += (view?.ledgers ?? []).filter { !isAvailable($0, view) || answers[$0.primary.name] == nil }
             .map(\.primary.name)
@@ -161,11 +163,11 @@ extension NodeService {
     ///
     /// - Returns: as `callAll`. Missing is also who owns what is still changing owners.
     func lookEverywhere<Request, Reply: LedgerAnswer>(
-        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, isNew: Bool
+        _ call: Call<Request, Reply>, _ request: Request, within limit: Duration, vocabulary: UInt64
     ) async -> (answers: [NodeName: Reply], missing: [NodeName]) {
         let began = node.now
         while true {
-            let (answers, missing) = await callAll(call, request, within: limit, isNew: isNew)
+            let (answers, missing) = await callAll(call, request, within: limit, vocabulary: vocabulary)
             let moved = await uncovered(by: answers)
             // Who does not answer is named, and not waited for again.
             if Set(missing).isSuperset(of: moved) || node.now - began > Limits.moverPatience {
@@ -206,7 +208,8 @@ extension NodeService {
     func tasks(_ query: TaskQuery) async -> TaskPage {
         // One more than a page, to see whether there is another.
         let request = await listRequest(query, limit: query.limit + 1).request
-        let (answers, missing) = await lookEverywhere(.list, request, within: .seconds(2), isNew: request.isNew)
+        let (answers, missing) = await lookEverywhere(
+            .list, request, within: .seconds(2), vocabulary: request.vocabulary)
         // Beyond the newest place where one of them stopped, older tasks of its own are not known.
         let end = answers.values.compactMap(\.stoppedAt).max()
         let found = Self.newestWords(in: answers)
@@ -230,9 +233,9 @@ extension NodeService {
         guard !task.status.isFinal else { return .finished(task) }
         let owner = task.owner ?? node.name
         guard case .success(let reply) = await node.call(.cancel, id, at: owner, within: .seconds(5)) else {
-            throw .unavailable("\(owner), which owns it, does not answer: it may have been cancelled")
+            throw .unavailable("the task's owner, \(owner), did not respond; the task may have been cancelled")
         }
-        guard let record = reply.record else { throw .unavailable("it is changing owners: try again") }
+        guard let record = reply.record else { throw .unavailable("the task is moving to another node; try again") }
         let snapshot = TaskSnapshot(
             record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
         switch reply.decision {
@@ -250,9 +253,12 @@ extension TaskRecord {
 }
 
 extension ListRequest {
-    /// It has a filter that an earlier version cannot read.
-    var isNew: Bool {
-        text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || isOfMessages != nil
+    /// The vocabulary that a node needs to understand all of the filters.
+    var vocabulary: UInt64 {
+        if endedSince != nil || endedBefore != nil { return Limits.vocabularyOfAlerts }
+        let isNew =
+            text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || isOfMessages != nil
+        return isNew ? Limits.vocabularyOfPast : 0
     }
 
     init(_ query: TaskQuery, limit: Int) {
@@ -270,6 +276,8 @@ extension ListRequest {
         waiting = query.waiting
         workflow = query.workflow
         group = query.group
+        endedSince = query.endedSince
+        endedBefore = query.endedBefore
         isOfMessages = query.isOfMessages
         budget = query.budget.map { UInt32(clamping: $0) }
     }

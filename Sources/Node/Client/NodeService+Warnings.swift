@@ -2,7 +2,8 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// What a user should know or do, one sentence each: what is wrong, what it means, and what ends it.
+/// Problems of the cluster itself, each with its effect and its fix. Any warning makes the cluster `degraded`, so problems of the
+/// application (no worker, stuck handlers, open circuit breakers) do not belong here: they are alerts (`TroubleFacts`).
 extension NodeService {
     func warnings(
         _ all: Everybody, _ ledgers: [ClusterReport.LedgerReport], _ members: [ClusterReport.MemberReport]
@@ -13,11 +14,19 @@ extension NodeService {
         let caution = await actors.registry.caution
         let strangers = await strangers()
         // What all of them say is said once.
-        let complaints = Set(all.answers.values.flatMap(\.complaints)).sorted()
+        let complaints = Set(all.answers.values.flatMap(\.complaints)).filter { !Self.isApplicationProblem($0) }
+            .sorted()
         return complaints + majority(members, view)
             + unavailable(ledgers) + thin(ledgers, members, view) + disks(members)
-            + keys(all) + registry(all, caution) + strangers + breakers(all) + workerWarnings(all)
-            + members.filter { $0.state == .suspect }.map { "\($0.name) does not answer: it may be gone, or slow" }
+            + keys(all) + registry(all, caution) + strangers
+            + members.filter { $0.state == .suspect }.map {
+                "\($0.name) is not responding; it may be down or overloaded"
+            }
+    }
+
+    /// Nodes up to version 1.2 report a type or a queue without a worker as a warning, which starts with one of these phrases.
+    private static func isApplicationProblem(_ warning: String) -> Bool {
+        warning.hasPrefix("tasks of the type \"") || warning.hasPrefix("tasks of the queue \"")
     }
 
     /// Who takes no tasks, and why. Without a majority all have the same reason: it is told once.
@@ -25,7 +34,7 @@ extension NodeService {
         let living = view.voters.count { voter in members.contains { $0.name == voter.name && $0.state == .alive } }
         let mine = members.first { $0.name == node.name }?.status?.standing
         if living < view.majority {
-            return [mine?.unreadiness ?? "only \(living) of \(view.voters.count) voters live: no view can change"]
+            return [mine?.unreadiness ?? "the cluster has no quorum (voters alive: \(living) of \(view.voters.count))"]
         }
         return members.filter { $0.state == .alive && !$0.load.isDraining }.compactMap(\.status?.standing.unreadiness)
     }
@@ -34,8 +43,8 @@ extension NodeService {
         ledgers.filter { !$0.isAvailable }.map { ledger in
             let holders = ([ledger.primary] + ledger.backups).map(\.rawValue).joined(separator: ", ")
             return
-                "tasks that \(ledger.founder) took wait (ledger \(ledger.id)): no copy of them is here. They go on when "
-                + "\(ledger.backups.isEmpty ? holders : "one of \(holders)") comes back with its disk"
+                "tasks accepted by \(ledger.founder) are unavailable, because all their replicas are down (ledger \(ledger.id)); "
+                + "restart \(ledger.backups.isEmpty ? holders : "one of \(holders)") with its data directory"
         }
     }
 
@@ -46,22 +55,14 @@ extension NodeService {
         guard !thin.isEmpty else { return [] }
         let living = members.count { $0.state == .alive }
         let owners = Set(thin.map(\.primary)).sorted().map(\.rawValue).joined(separator: ", ")
-        let remedy = living < Int(view.settings.copies) ? "start another node" : "another copy is being made"
-        return ["tasks of \(owners) have fewer than \(view.settings.copies) copies: \(remedy)"]
-    }
-
-    func breakers(_ all: Everybody) -> [String] {
-        let types = Set(all.answers.values.flatMap(\.breakers).filter { $0.rest != nil }.map(\.taskType)).sorted()
-        guard !types.isEmpty else { return [] }
-        return [
-            "tasks of the type \(types.joined(separator: ", ")) fail one after the other, so they wait: see /api/task-types"
-        ]
+        let remedy = living < Int(view.settings.copies) ? "start another node" : "replication is in progress"
+        return ["tasks owned by \(owners) have fewer than \(view.settings.copies) replicas; \(remedy)"]
     }
 
     private func disks(_ members: [ClusterReport.MemberReport]) -> [String] {
         members.filter { $0.status?.disk.isFull == true }.map {
-            "\($0.name) has no room on its disk: it takes no new tasks and goes on with those that it has; free space "
-                + "there, and it takes tasks again by itself"
+            "the disk of \($0.name) is full, so the node rejects new tasks but still runs existing ones; free up disk "
+                + "space, and it resumes automatically"
         }
     }
 
@@ -69,9 +70,9 @@ extension NodeService {
         all.answers.sorted { $0.key < $1.key }.compactMap { name, status in
             guard let keys = status.keys, let share = keys.tightShare else { return nil }
             return
-                "\(name) remembers \(keys.count) idempotency keys, which take \(share) % of their room: without any, it "
-                + "refuses tasks with new keys, and schedules do not fire; a shorter idempotency_window frees keys sooner, and "
-                + "a greater --max-queued-bytes gives them more room"
+                "\(name) has used \(share)% of its capacity for idempotency keys (\(MessageText.count(keys.count, "key"))); at 100% it "
+                + "rejects tasks with new keys and schedules stop running, so shorten idempotency_window or raise "
+                + "--max-queued-bytes"
         }
     }
 
@@ -80,8 +81,8 @@ extension NodeService {
         guard !strangers.isEmpty else { return [] }
         let names = strangers.map { "\($0.name) at \($0.address)" }.joined(separator: ", ")
         return [
-            "\(names) belong to another cluster that is called \(node.configuration.cluster) as well, and speak to "
-                + "\(node.name): they are not listened to; give each cluster a name of its own (--cluster)"
+            "\(node.name) is ignoring messages from a different cluster that is also named \(node.configuration.cluster) "
+                + "(\(names)); give each cluster a distinct --cluster name"
         ]
     }
 
@@ -92,8 +93,8 @@ extension NodeService {
             reason, names in
             let names = names.sorted().map(\.rawValue).joined(separator: ", ")
             return
-                "\(names) cannot use the registry\(reason.isEmpty ? "" : " (\(reason))"): results wait in the ledgers, and new "
-                + "nodes may not find the cluster by it"
+                "\(names) cannot use Redis\(reason.isEmpty ? "" : " (\(reason))"); results stay on the nodes until it is back, and new "
+                + "nodes may not discover the cluster"
         }.sorted()
     }
 }

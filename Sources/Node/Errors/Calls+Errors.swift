@@ -10,6 +10,13 @@ extension Call {
         }
     }
 
+    /// The ordering keys whose first task has blocked the others for a long time.
+    static var stalledKeys: Call<Void, StalledKeys> {
+        .init(.stalledKeys, from: .members, .none, .stalledKeys, laterBy: \.queue) { queue, _, _, reply in
+            queue.findStalledKeys(reply)
+        }
+    }
+
     /// What became of the dead letters of a retry.
     static var retried: Call<UInt64, TaskCounts> {
         .init(.retried, from: .members, .number, .taskCounts, by: \.queue) { queue, number, _ in queue.retried(number) }
@@ -18,6 +25,7 @@ extension Call {
 
 extension Codec {
     static var errorsReply: Codec<ErrorsReply> { .init({ $0.errorsReply($1) }, { try $0.errorsReply() }) }
+    static var stalledKeys: Codec<StalledKeys> { .init({ $0.stalledKeys($1) }, { try $0.stalledKeys() }) }
     static var taskCounts: Codec<TaskCounts> { .init({ $0.taskCounts($1) }, { try $0.taskCounts() }) }
 }
 
@@ -33,6 +41,23 @@ extension OwnedQueue {
             }
             reply(ErrorsReply(groups: groups, covered: covered(since: terms)))
             return true
+        }
+    }
+
+    fileprivate func findStalledKeys(_ reply: @escaping @Sendable (StalledKeys) -> Void) {
+        var scan = StalledKeyScan()
+        inSteps { [self] in
+            let isOver = owner.findStalledKeys(&scan, at: node.now, timestamp: node.timestamp)
+            if isOver { reply(scan.found) }
+            return isOver
+        }
+    }
+
+    /// Starts counting how tasks end that were retried one by one. Some may have finished already.
+    func watchRetry(_ number: UInt64, of tasks: [TaskRecord]) {
+        node.meters.onLoop.retries.begun(tasks.map(\.id), by: number)
+        for task in tasks.compactMap({ owner.task($0.id) }) where task.status.isFinal {
+            node.meters.onLoop.retries.ended(task)
         }
     }
 

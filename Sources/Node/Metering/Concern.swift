@@ -33,7 +33,13 @@ struct Concern: Equatable, Sendable {
 
         /// Whoever reports makes this sentence for all nodes together, out of their figures.
         var isToldTogether: Bool {
-            [.notReady, .fullDisk, .registry, .hangingWorkers, .sharedWorkerName].contains(self)
+            [.notReady, .fullDisk, .registry].contains(self)
+        }
+
+        /// A problem of the application, not of the cluster. It is logged and counted like the others, but clients see it as an
+        /// alert, so that it does not make the cluster `degraded`.
+        var isApplicationProblem: Bool {
+            [.hangingWorkers, .sharedWorkerName, .unservedType, .unservedQueue].contains(self)
         }
     }
 
@@ -51,7 +57,7 @@ extension OwnedQueue {
     var findings: [(Concern.Kind, [String?])] {
         let actors = node.colleagues
         let results = (full: node.results.complaints, short: node.results.copyComplaints())
-        let registry = actors.registry.onLoop { $0.isConnected == false ? $0.problem ?? "it does not answer" : nil }
+        let registry = actors.registry.onLoop { $0.isConnected == false ? $0.problem ?? "no response" : nil }
         let workers = workerComplaints
         return [
             (.notReady, [isDraining ? nil : unreadiness]), (.closedLedger, node.replicas.complaints),
@@ -65,11 +71,11 @@ extension OwnedQueue {
             ),
             (
                 .fullDisk,
-                [node.ledgers.isFull ? "no room for the journal: no new tasks are taken" : nil]
+                [node.ledgers.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
             ),
             (.slowDisk, [slowDisk]), (.wrongClock, [node.fence.clocks.complaint(of: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().complaint(of: node.name)]),
-            (.registry, [registry.map { "the registry cannot be used: \($0)" }]),
+            (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
             (.hangingWorkers, workers.hanging), (.sharedWorkerName, workers.shared),
             (.unservedType, unservedTypes), (.unservedQueue, [unservedQueues]), (.strangers, [intrusionComplaint]),
             (.expiringToken, expiringTokens), (.failedBackup, backupComplaints),
@@ -89,7 +95,7 @@ extension OwnedQueue {
             node.logger.warning("\(concern.text)", metadata: ["concern": "\(concern.kind.rawValue)"])
         }
         for kind in loggedConcerns.subtracting(kinds).sorted(by: { $0.rawValue < $1.rawValue }) {
-            node.logger.notice("this is over", metadata: ["concern": "\(kind.rawValue)"])
+            node.logger.notice("warning cleared", metadata: ["concern": "\(kind.rawValue)"])
         }
         loggedConcerns = kinds
     }
@@ -100,8 +106,8 @@ extension OwnedQueue {
         guard status.usualSync > Limits.slowSync, let last = status.lastSync, node.now - last < Limits.slowSyncMemory
         else { return nil }
         return
-            "the disk of \(node.name) takes \(status.usualSync.milliseconds) ms to write something down, and each task that "
-            + "it takes waits for that: give its data folder (--data) a faster disk, or one that nothing else writes to"
+            "disk syncs on \(node.name) take \(status.usualSync.milliseconds)ms, which delays every task that it accepts; "
+            + "move its data directory (--data) to a faster or dedicated disk"
     }
 }
 

@@ -21,15 +21,18 @@ extension NodeService {
             .split(name, kind, help, by: "table", tables.map { ($0.name, value($0)) })
         }
         return [
-            split("apus_table_entries", .gauge, "Entries of a table that clients, peers or time fill.") {
+            split("apus_table_entries", .gauge, "Current number of entries in each size-limited internal table.") {
                 Double($0.entries)
             },
-            split("apus_table_limit", .gauge, "How many entries it may have.") { Double($0.limit) },
-            split("apus_table_dropped_total", .counter, "Entries that were dropped or refused for lack of room.") {
+            split("apus_table_limit", .gauge, "Maximum number of entries in each internal table.") { Double($0.limit) },
+            split(
+                "apus_table_dropped_total", .counter, "Entries evicted or rejected because an internal table was full."
+            ) {
                 Double($0.dropped)
             },
             .gauge(
-                "apus_queues_without_metrics", "Queues with tasks that are together as `other`.",
+                "apus_queues_without_metrics",
+                "Queues over the label limit, whose tasks are reported under the queue `other`.",
                 figures.queuesTogether),
         ]
     }
@@ -59,34 +62,40 @@ extension NodeService {
         let metered = Set(queues.map(\.counted.name))
         let waiting = Dictionary(grouping: figures.waiting) { metered.contains($0.queue) ? $0.queue : TaskMeter.other }
         return [
-            metric("apus_tasks_accepted_total", .counter, "Tasks that this node has accepted as their owner.") {
+            metric("apus_tasks_accepted_total", .counter, "Tasks accepted and owned by this node.") {
                 .number(Double($0.counted.accepted))
             },
-            split("apus_tasks_ended_total", .counter, "Tasks of this node that have ended.", by: "status") { queue in
+            split(
+                "apus_tasks_ended_total", .counter, "Finished tasks owned by this node, by final status.", by: "status"
+            ) { queue in
                 ends.map { ($0.name, Double(queue.counted.ended[Int($0.rawValue)])) }
             },
-            metric("apus_attempts_started_total", .counter, "Attempts that have begun, of tasks of this node.") {
+            metric("apus_attempts_started_total", .counter, "Attempts started for tasks owned by this node.") {
                 .number(Double($0.counted.started))
             },
-            split("apus_attempts_ended_total", .counter, "Attempts that have ended.", by: "result") { queue in
+            split("apus_attempts_ended_total", .counter, "Finished attempts, by result.", by: "result") { queue in
                 TaskMeter.AttemptEnd.allCases.map { ($0.name, Double(queue.counted.attempts[$0.rawValue])) }
             },
-            split("apus_tasks", .gauge, "Tasks that this node has now; failed: dead letters.", by: "status") { queue in
+            split(
+                "apus_tasks", .gauge,
+                "Tasks currently owned by this node, by status. The status `failed` counts dead letters.", by: "status"
+            ) { queue in
                 kept.map { ($0.name, Double(queue.now.depth[Int($0.rawValue)])) }
             },
-            split("apus_tasks_waiting", .gauge, "Tasks of this node that wait.", by: "reason") { queue in
+            split("apus_tasks_waiting", .gauge, "Waiting tasks owned by this node, by reason.", by: "reason") { queue in
                 let counts = waiting[queue.counted.name]?.byReason ?? [:]
                 return WaitReason.allCases.map { ($0.name, Double(counts[$0] ?? 0)) }
             },
             metric(
                 "apus_queue_oldest_ready_age_seconds", .gauge,
-                "How long the oldest ready task has been waiting; 0: none is ready."
+                "Time that the oldest ready task has been waiting, or 0 if no task is ready."
             ) { .number($0.now.oldestAge.secondsValue) },
             metric("apus_queue_paused", .gauge, "Whether the queue is paused.") { .number($0.now.isPaused ? 1 : 0) },
-            metric("apus_task_wait_seconds", .histogram, "From when a task was due to its first start.") {
+            metric("apus_task_wait_seconds", .histogram, "Time from when a task is due until its first attempt starts.")
+            {
                 .histogram($0.counted.waits)
             },
-            metric("apus_task_run_seconds", .histogram, "Attempts that have completed or failed.") {
+            metric("apus_task_run_seconds", .histogram, "Run time of completed and failed attempts.") {
                 .histogram($0.counted.runs)
             },
         ]
@@ -95,37 +104,47 @@ extension NodeService {
     private func ofTasks(_ figures: NodeFigures) -> [Metric] {
         [
             .split(
-                "apus_tasks_refused_total", .counter, "Tasks that clients of this node were told are not accepted.",
+                "apus_tasks_refused_total", .counter, "Task submissions that this node rejected, by reason.",
                 by: "reason", node.meters.refusals.map { ($0.rawValue, Double($1)) }),
             .counter(
-                "apus_duplicates_discarded_total", "Outcomes that came after the first one of their task.",
+                "apus_duplicates_discarded_total",
+                "Results and errors discarded because the task had already finished.",
                 figures.counters.duplicatesDiscarded),
-            .counter("apus_tasks_stolen_total", "Tasks of others that this node was given.", figures.stolen),
             .counter(
-                "apus_tasks_forwarded_total", "Tasks that this node could not take, and another one has.",
+                "apus_tasks_stolen_total", "Tasks that this node took from other nodes through work stealing.",
+                figures.stolen),
+            .counter(
+                "apus_tasks_forwarded_total",
+                "Tasks forwarded to another node because this node could not accept them.",
                 node.meters.forwarded.total),
             .split(
-                "apus_records_dropped_total", .counter, "Ended tasks that were given up before their time, for room.",
+                "apus_records_dropped_total", .counter, "Results and dead letters evicted early to free capacity.",
                 by: "kind",
                 [
                     ("dead_letter", Double(figures.counters.lettersDropped)),
                     ("result", Double(figures.counters.outcomesCut)),
                 ]),
             .gauge(
-                "apus_idempotency_keys", "Idempotency keys that the ledgers of this node remember.", figures.keys.count),
+                "apus_idempotency_keys", "Idempotency keys stored on this node.", figures.keys.count),
             .gauge(
-                "apus_idempotency_keys_bytes", "What they take, in the ledger in which that is most.",
+                "apus_idempotency_keys_bytes",
+                "Bytes used by idempotency keys in this node's fullest ledger (task partition).",
                 figures.keys.bytes),
-            .gauge("apus_idempotency_keys_limit_bytes", "What they may take in a ledger.", figures.keys.limit),
             .gauge(
-                "apus_results_short", "Large results of tasks of this node that have fewer copies than they should.",
+                "apus_idempotency_keys_limit_bytes",
+                "Maximum bytes for idempotency keys in one ledger (task partition).", figures.keys.limit),
+            .gauge(
+                "apus_results_short", "Under-replicated large results of tasks owned by this node.",
                 figures.shortResults),
             .gauge(
-                "apus_schedules_missed", "Schedules at home here that have missed their last firing.",
+                "apus_schedules_missed", "Schedules owned by this node that missed their most recent run.",
                 figures.lateSchedules),
             .counter(
-                "apus_takeovers_total", "Ledgers of others that this node has taken over.", figures.counted.takeovers),
-            .counter("apus_tasks_recovered_total", "Open tasks in these.", figures.counted.recovered),
+                "apus_failovers_total", "Ledgers (task partitions) that this node took over from other nodes.",
+                figures.counted.takeovers),
+            .counter(
+                "apus_tasks_recovered_total", "Unfinished tasks that this node recovered in failovers.",
+                figures.counted.recovered),
         ]
     }
 
@@ -137,30 +156,40 @@ extension NodeService {
         let away = view?.ledgers.count { !isAvailable($0, view) } ?? 0
         return [
             .split(
-                "apus_members", .gauge, "Members of the cluster, as this node sees them.", by: "state",
+                "apus_members", .gauge, "Cluster members as seen by this node, by state.", by: "state",
                 states(figures)),
-            .gauge("apus_view_number", "The view that is installed.", Double(view?.number ?? 0)),
-            .gauge("apus_may_start", "Whether this node may start tasks.", figures.mayStart),
-            .gauge("apus_reaches_majority", "Whether a majority of the voters answers.", figures.reachesMajority),
             .gauge(
-                "apus_open", "Whether other machines are let in without a cluster key, or without a token.",
+                "apus_view_number", "Version of the cluster view (membership and settings) on this node.",
+                Double(view?.number ?? 0)),
+            .gauge("apus_may_start", "Whether this node is allowed to start tasks.", figures.mayStart),
+            .gauge(
+                "apus_quorum_reachable", "Whether this node can reach a majority of the voters.",
+                figures.reachesMajority),
+            .gauge(
+                "apus_unauthenticated",
+                "Whether other machines can connect without a cluster key or without an API token.",
                 figures.isOpen),
             .split(
-                "apus_ledgers", .gauge, "Ledgers that this node serves, by whether they have all their copies.",
+                "apus_ledgers", .gauge,
+                "Ledgers (task partitions) owned by this node: `whole` if fully replicated, otherwise `short`.",
                 by: "copies", [("whole", Double(whole)), ("short", Double(mine.count - whole))]),
-            .gauge("apus_ledgers_unavailable", "Ledgers of the cluster that nobody serves.", away),
             .gauge(
-                "apus_ledgers_lost", "Ledgers that were given up since the process began, with their open tasks.",
+                "apus_ledgers_unavailable", "Ledgers (task partitions) in the cluster that have no live owner.", away),
+            .gauge(
+                "apus_ledgers_lost",
+                "Ledgers (task partitions) lost with their unfinished tasks since this process started.",
                 Double(figures.counted.lostLedgers)),
             .histogram(
-                "apus_replication_seconds", "From sending entries to a backup until it has them.",
+                "apus_replication_seconds", "Time from sending entries to a replica until it acknowledges them.",
                 figures.counted.replication),
-            .gauge("apus_links", "Nodes that are linked.", figures.links),
+            .gauge("apus_links", "Peers that this node is connected to.", figures.links),
             .gauge(
-                "apus_links_missing", "Living members that this node has had no link to for 10 s.", figures.missingLinks
+                "apus_links_missing",
+                "Live members that this node has been unable to connect to for at least 10 seconds.",
+                figures.missingLinks
             ),
             .counter(
-                "apus_gossip_suspicions_total", "How often a member was suspected to be gone.",
+                "apus_gossip_suspicions_total", "Times that gossip suspected a member of being down.",
                 figures.counted.suspicions),
         ]
     }
@@ -177,50 +206,61 @@ extension NodeService {
 
     private func ofNode(_ figures: NodeFigures) -> [Metric] {
         [
-            .gauge("apus_slots", "Tasks that this node runs at a time.", node.configuration.slots),
-            .gauge("apus_slots_busy", "Slots that run a task.", figures.busySlots),
-            .gauge("apus_workers", "Workers that ask this node for tasks.", figures.workers.count),
-            .gauge("apus_worker_slots", "Tasks that these run at a time.", figures.workers.slots),
+            .gauge("apus_slots", "Maximum number of tasks that this node runs concurrently.", node.configuration.slots),
+            .gauge("apus_slots_busy", "Slots on this node that are running a task.", figures.busySlots),
+            .gauge("apus_workers", "Workers polling this node for tasks.", figures.workers.count),
+            .gauge("apus_worker_slots", "Total slots of the workers polling this node.", figures.workers.slots),
             .gauge(
-                "apus_worker_slots_stuck", "Slots of these whose handlers go on though their attempts are over.",
+                "apus_worker_slots_stuck",
+                "Worker slots held by handlers that are still running after their attempt ended.",
                 figures.workers.stuck),
-            .gauge("apus_worker_slots_busy", "Tasks of this node that workers have.", figures.workers.busy),
-            .histogram("apus_journal_sync_seconds", "How long the disk takes to sync.", figures.syncTimes),
-            .gauge("apus_journal_bytes", "What the journal takes on the disk.", figures.journal.bytesOnDisk),
+            .gauge(
+                "apus_worker_slots_busy", "Tasks owned by this node that are leased to workers.", figures.workers.busy),
+            .histogram("apus_journal_sync_seconds", "Time to sync the journal to disk.", figures.syncTimes),
+            .gauge("apus_journal_bytes", "Size of the journal on disk.", figures.journal.bytesOnDisk),
             .split(
-                "apus_work_bytes", .gauge, "Files that tasks have left in the work folder.", by: "folder",
+                "apus_work_bytes", .gauge, "Size of the files that tasks have left in the work directory.",
+                by: "folder",
                 (node.workFiles?.sizes.bytes ?? []).map { ($0.folder, Double($0.bytes)) }),
             .gauge(
-                "apus_certificate_end_timestamp_seconds", "When the certificate of HTTPS ends; missing without one.",
+                "apus_certificate_end_timestamp_seconds",
+                "Unix time when the HTTPS certificate expires. Absent without a certificate.",
                 (node.configuration.certificate?()).map { Double($0.ends.milliseconds / 1000) }),
-            .gauge("apus_disk_full", "Whether the journal has no room.", figures.journal.isFull),
-            .gauge("apus_result_bytes", "What the large results take that this node keeps.", figures.files.bytes),
-            .gauge("apus_result_limit_bytes", "What they may take on its disk now.", figures.files.limit),
+            .gauge("apus_disk_full", "Whether the disk that holds the journal is full.", figures.journal.isFull),
+            .gauge("apus_result_bytes", "Disk space used by large results on this node.", figures.files.bytes),
             .gauge(
-                "apus_registry_connected", "Whether the registry answers; missing without one.",
+                "apus_result_limit_bytes", "Current disk space limit for large results on this node.",
+                figures.files.limit),
+            .gauge(
+                "apus_redis_connected", "Whether this node is connected to Redis. Absent if Redis is not configured.",
                 figures.isRegistryConnected.map { $0 ? 1 : 0 }),
-            .gauge("apus_registry_unwritten_results", "Outcomes that wait for it.", figures.unwrittenResults),
             .gauge(
-                "apus_registry_need_bytes",
-                "What the outcomes of this node will take there, if tasks go on ending as in the last minute.",
+                "apus_redis_unwritten_results", "Finished tasks waiting to be written to Redis.",
+                figures.unwrittenResults),
+            .gauge(
+                "apus_redis_need_bytes",
+                "Estimated Redis memory for this node's results if tasks keep finishing at the last minute's rate.",
                 figures.registryNeed),
             .split(
-                "apus_ignored_total", .counter, "Errors after which this node has gone on.", by: "place",
+                "apus_ignored_errors_total", .counter, "Non-fatal errors on this node, by component.", by: "place",
                 node.ignored.counts),
             .split(
-                "apus_concerns", .gauge, "What this node knows to be wrong: `status` tells it in words.", by: "kind",
+                "apus_warnings", .gauge, "Active warnings on this node, by kind. Run `apus status` for details.",
+                by: "kind",
                 Concern.Kind.allCases.map { kind in
                     (kind.rawValue, Double(figures.concerns.count { $0.kind == kind }))
                 }),
             .counter(
-                "apus_log_lines_dropped_total", "Lines of the log that nobody has read in time.",
+                "apus_log_lines_dropped_total", "Log lines dropped because standard error was not read fast enough.",
                 node.configuration.logLoss?().lines ?? 0),
             .histogram(
-                "apus_loop_delay_seconds", "How late a timer of the node's loop is, once a second.",
+                "apus_loop_delay_seconds", "Event loop lag, sampled once per second.",
                 figures.counted.delays),
-            .counter("apus_turns_total", "How often the node has passed on what it decided.", figures.counted.turns),
+            .counter(
+                "apus_turns_total", "Scheduler iterations, each of which flushes the node's pending decisions.",
+                figures.counted.turns),
             Metric(
-                "apus_build_info", .gauge, "Always 1.",
+                "apus_build_info", .gauge, "Always 1, with the Apus version as a label.",
                 [Metric.Series([.init("version", Release.version)], .number(1))]),
         ]
     }

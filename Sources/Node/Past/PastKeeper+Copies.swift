@@ -17,21 +17,23 @@ extension PastKeeper {
         fileprivate var isUnderWay = false
         /// Processes that were asked once.
         fileprivate var met: Set<NodeID> = []  // Bound: members.
-        /// Whether processes are of a version that keeps a past.
-        fileprivate var keepers: [NodeID: Bool] = [:]  // Bound: members.
+        /// The vocabulary that each process has reported.
+        fileprivate var vocabularies: [NodeID: UInt64] = [:]  // Bound: members.
     }
 
     /// Whether a node can be asked about the past now. An earlier version would not even refuse, and the asker would wait.
-    func canAsk(_ name: NodeName, _ done: @escaping @Sendable (Bool) -> Void) {
+    func canAsk(
+        _ name: NodeName, vocabulary: UInt64 = Limits.vocabularyOfPast, _ done: @escaping @Sendable (Bool) -> Void
+    ) {
         guard name != node.name else { return done(true) }
         guard let peer = node.peers[name], node.isReachable(peer) else { return done(false) }
-        if let isKeeper = copying.keepers[peer] { return done(isKeeper) }
+        if let known = copying.vocabularies[peer] { return done(known >= vocabulary) }
         node.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
             // Dropped: a node that does not answer is asked again, and others tell of its absence.
             if case .success(let status) = result {
-                copying.keepers[peer] = status.vocabulary >= Limits.vocabularyOfPast
+                copying.vocabularies[peer] = status.vocabulary
             }
-            done(copying.keepers[peer] ?? false)
+            done((copying.vocabularies[peer] ?? 0) >= vocabulary)
         }
     }
 
@@ -43,7 +45,7 @@ extension PastKeeper {
             copying.isDue = false
             let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
             copying.met.formIntersection(members)
-            copying.keepers = copying.keepers.filter { members.contains($0.key) }
+            copying.vocabularies = copying.vocabularies.filter { members.contains($0.key) }
             let shared = node.view?.ledgers.filter { $0.isHeld(by: node.name) } ?? []
             let asked = members.filter { member in
                 !copying.met.contains(member) || shared.contains { $0.isHeld(by: member.name) }
@@ -103,7 +105,7 @@ extension PastKeeper {
         }
     }
 
-    private static let uncopied = "a part of the history has no copy for a minute"
+    private static let uncopied = "part of the history stays unreplicated for a minute"
 
     /// Best effort: an answer is hidden if any node hides it.
     func tellOthers(_ purged: HiddenRuns) {

@@ -11,7 +11,8 @@ extension OwnedQueue {
         guard let record = owner.task(id), owner.isTellable(record) else { return nil }
         return Inspection(
             record: record.outline, accepter: owner.ledger(of: id).flatMap { view?.ledger($0)?.founder.name },
-            cause: owner.waitCause(of: record, at: node.now), unreadiness: unreadiness)
+            cause: owner.waitCause(of: record, at: node.now), unreadiness: unreadiness, head: owner.head(before: record)
+        )
     }
 
     func carryOut(_ wish: TaskChangeRequest, _ reply: @escaping @Sendable (TaskChangeReply) -> Void) {

@@ -22,7 +22,9 @@ extension OwnedQueue {
             let ids = request.ids.filter { id in
                 request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
             }
-            return answer(Array(Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(told) }.prefix(limit)))
+            let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(told) }
+            if let retry = request.retry { watchRetry(retry, of: tasks) }
+            return answer(Array(tasks.prefix(limit)))
         }
         // The dead letters of a ledger that was just taken over are not known apart yet.
         if request.isOfLetters, !owner.isPassing {

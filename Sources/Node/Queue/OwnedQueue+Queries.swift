@@ -50,8 +50,8 @@ extension OwnedQueue {
     /// Clients are told what they can do: ask again. That it is not for a lack of room is for who runs the node.
     func tellCongested() {
         node.ignore(
-            "the disk of \(node.name) does not keep up", at: .disk,
-            "it takes no tasks until what waits is written; a faster disk, or --sync interval, keeps up with more")
+            "the disk of \(node.name) cannot keep up with writes", at: .disk,
+            "new tasks are rejected until it catches up, so use a faster disk or --sync interval")
     }
 
     /// Accepts a part of a large batch. The last one's commit is that of all: they are in one ledger, one after the other.
@@ -240,7 +240,7 @@ extension OwnedQueue {
             return NodeStatus.Breaker(taskType: type, rest: rest, queues: Array(queues.prefix(Limits.heldQueues)))
         }
         status.types = typeFigures()
-        status.complaints = concerns.filter { !$0.kind.isToldTogether }.map(\.text)
+        status.complaints = concerns.filter { !$0.kind.isToldTogether && !$0.kind.isApplicationProblem }.map(\.text)
         status.workers = node.attendance.notes(at: node.now)
         status.shares = shares
         status.waiting = owner.waiting()

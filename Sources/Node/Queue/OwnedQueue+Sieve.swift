@@ -53,6 +53,11 @@ extension ListRequest {
                 return false
             }
         }
+        if endedSince != nil || endedBefore != nil {
+            guard let end = record.finishedAt, endedSince.map({ end >= $0 }) ?? true,
+                endedBefore.map({ end < $0 }) ?? true
+            else { return false }
+        }
         guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
         guard error != nil || group != nil else { return true }
         guard let failure = record.failure else { return false }

@@ -71,15 +71,17 @@ struct WorkflowLook {
     /// - Parameter causes: why the tasks of each lane wait.
     func standing(_ causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp) -> WorkflowStanding {
         func when(_ task: TaskRecord) -> String {
-            guard task.status == .processing else { return "begins in \(Self.words((task.due ?? now) - now))" }
-            return "runs for \(Self.words(timestamp - (task.startedAt ?? timestamp)))"
+            guard task.status == .processing else {
+                return "starts in \(MessageText.duration((task.due ?? now) - now))"
+            }
+            return "running for \(MessageText.duration(timestamp - (task.startedAt ?? timestamp)))"
         }
         var holds = ready.map { Self.hold($0, causes[Lane($0)] ?? .next) }
         if let failed {
             holds.append(WorkflowHold(.failed, failed, WorkflowHold.text(failed.status.name, after: failed.failure)))
         }
         if let retrying {
-            let attempt = "try \(UInt64(retrying.failures) + 1) of \(Int(retrying.spec.retry.maxRetries) + 1)"
+            let attempt = "attempt \(UInt64(retrying.failures) + 1) of \(Int(retrying.spec.retry.maxRetries) + 1)"
             let text = WorkflowHold.text("\(attempt) \(when(retrying))", after: retrying.failure)
             holds.append(WorkflowHold(.retrying, retrying, text))
         }
@@ -87,7 +89,7 @@ struct WorkflowLook {
         if let delayed { holds.append(WorkflowHold(.delayed, delayed, when(delayed))) }
         if let blocked {
             let text = blocked.waitsOutside ? blocked.hold : "other tasks"
-            holds.append(WorkflowHold(.others, blocked, "waits for \(text)"))
+            holds.append(WorkflowHold(.others, blocked, "waiting for \(text)"))
         }
         return WorkflowStanding(id: id, steps: steps, holds: holds.worstFirst)
     }
@@ -95,26 +97,19 @@ struct WorkflowLook {
     private static func hold(_ task: TaskRecord, _ cause: WaitCause) -> WorkflowHold {
         let (queue, type) = (task.spec.queue, task.spec.type)
         return switch cause {
-        case .queuePaused: WorkflowHold(.paused, task, "its queue \(queue) is paused")
-        case .queueLimited: WorkflowHold(.limit, task, "its queue \(queue) is at a limit")
-        case .typeLimited: WorkflowHold(.limit, task, "its type \(type) is at a limit")
-        case .breakerOpen: WorkflowHold(.breaker, task, "the breaker of its type \(type) is open")
-        case .fence, .ownerPaused: WorkflowHold(.moving, task, "changes owners")
+        case .queuePaused: WorkflowHold(.paused, task, "queue \(queue) is paused")
+        case .queueLimited: WorkflowHold(.limit, task, "queue \(queue) is at its rate or concurrency limit")
+        case .typeLimited: WorkflowHold(.limit, task, "type \(type) is at its concurrency limit")
+        case .breakerOpen: WorkflowHold(.breaker, task, "the circuit breaker for type \(type) is open")
+        case .fence, .ownerPaused: WorkflowHold(.moving, task, "moving to another node")
         case .solitude, .behind, .next, .ended, .runs, .granted, .notDue, .retryRest, .dependencies, .order:
-            WorkflowHold(.free, task, "waits for a free slot")
+            WorkflowHold(.free, task, "waiting for a free slot")
         }
-    }
-
-    private static func words(_ duration: Duration) -> String {
-        let seconds = max(0, duration.milliseconds / 1000)
-        if seconds < 120 { return "\(seconds) s" }
-        if seconds < 7200 { return "\(seconds / 60) min" }
-        return seconds < 172_800 ? "\(seconds / 3600) h" : "\(seconds / 86_400) d"
     }
 }
 
 extension TaskRecord {
-    fileprivate var waitsOutside: Bool { isSuspended || spec.isWait && openParents.isEmpty }
+    fileprivate var waitsOutside: Bool { isSuspended || spec.isWait && openParents.isEmpty || !unsentSignals.isEmpty }
 }
 
 extension WorkflowHold {

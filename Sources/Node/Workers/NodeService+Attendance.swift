@@ -54,11 +54,6 @@ extension NodeService {
         }
         return Array(notes.values)
     }
-
-    func workerWarnings(_ all: Everybody) -> [String] {
-        let workers = notes(all).map(\.0)
-        return WorkerTrouble.hanging(workers) + WorkerTrouble.shared(workers)
-    }
 }
 
 extension WorkerNote {

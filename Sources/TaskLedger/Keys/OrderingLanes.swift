@@ -36,6 +36,18 @@ struct OrderingLanes: Sendable {
 
     func isFirst(_ id: TaskID, of key: String) -> Bool { lane(of: key)?.first?.id == id }
 
+    func first(of key: String) -> TaskID? { lane(of: key)?.first?.id }
+
+    /// Visits each key of a shard that has several tasks, in no particular order, with its first few tasks and its length.
+    ///
+    /// - Returns: the number of keys in the shard.
+    func forEachContended(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
+        for (key, lane) in shards[shard] where lane.count > 1 {
+            visit(key.text, lane.prefix(Limits.examinedOfLane).map(\.id), lane.count)
+        }
+        return shards[shard].count
+    }
+
     func last(of key: String) -> TaskID? { lane(of: key)?.last?.id }
 
     /// How many tasks come before this one.

@@ -193,6 +193,13 @@ public struct LedgerState: Sendable {
     /// The open tasks with an ordering key, in their order.
     func lane(of key: String) -> [TaskID] { lanes.tasks(of: key) }
 
+    func firstTask(of key: String) -> TaskID? { lanes.first(of: key) }
+
+    /// See `OrderingLanes.forEachContended`.
+    func forEachContendedLane(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
+        lanes.forEachContended(inShard: shard, visit)
+    }
+
     func lastTask(of key: String) -> TaskID? { lanes.last(of: key) }
 
     /// Whether no task with an ordering key of this shard is here that is open, or may be run again.

@@ -37,6 +37,12 @@ public enum WaitCause: Hashable, Sendable {
 }
 
 extension TaskOwner {
+    /// The first task of the ordering key, if `record` is waiting behind it.
+    public func head(before record: TaskRecord) -> TaskID? {
+        guard record.isBehind, let key = record.spec.orderingKey, let index = index(of: record.id) else { return nil }
+        return ledgers[index].primary.state.firstTask(of: key)
+    }
+
     public func waitCause(of record: TaskRecord, at now: Instant) -> WaitCause {
         switch record.status {
         case .completed, .failed, .cancelled, .expired: return .ended

@@ -38,6 +38,16 @@ extension ByteWriter {
         endFields()
     }
 
+    public mutating func stalledKeys(_ value: StalledKeys) {
+        varint(value.total)
+        array(value.keys) { writer, key in
+            writer.taskRecord(key.head)
+            writer.varint(key.waiting)
+            writer.duration(key.age)
+            writer.endFields()
+        }
+    }
+
     public mutating func taskCounts(_ value: TaskCounts) { for count in value.values { varint(count) } }
 
     mutating func waitingTasks(_ value: WaitingTasks) {
@@ -74,6 +84,19 @@ extension ByteReader {
         group.queues = try groupNames()
         try skipFields()
         return group
+    }
+
+    public mutating func stalledKeys() throws(WireError) -> StalledKeys {
+        let total = try varint()
+        let keys = try array(upTo: Limits.stalledKeys, "stalled keys") { reader throws(WireError) in
+            let key = StalledKey(
+                head: try reader.taskRecord(), waiting: try reader.varint(), age: try reader.duration())
+            try reader.skipFields()
+            return key
+        }
+        var stalled = StalledKeys()
+        stalled.add(keys, total: total)
+        return stalled
     }
 
     public mutating func taskCounts() throws(WireError) -> TaskCounts {

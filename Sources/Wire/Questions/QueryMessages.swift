@@ -52,8 +52,13 @@ public struct ListRequest: Hashable, Sendable {
     public var group: ErrorGroupID?
     /// Of workflows: only messages of topics, or none of these; nil: both.
     public var isOfMessages: Bool?
-    /// Names a retry of dead letters, so that its outcome can be asked for.
+    /// Names a retry of dead letters, so that its outcome can be asked for. In a list request with `ids`, it makes the owner count
+    /// those tasks as part of that retry.
     public var retry: UInt64?
+    /// Only tasks that finished at or after this time.
+    public var endedSince: Timestamp?
+    /// Only tasks that finished before this time.
+    public var endedBefore: Timestamp?
 
     public init(
         statuses: UInt8, queue: String?, taskType: String?, age: Duration? = nil, error: String? = nil,

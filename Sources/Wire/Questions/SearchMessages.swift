@@ -83,6 +83,8 @@ extension ByteWriter {
         if let group = value.group { field(8, isEssential: true) { $0.uint32(group.rawValue) } }
         if let isOfMessages = value.isOfMessages { field(9, isEssential: true) { $0.bool(isOfMessages) } }
         field(10, value.retry) { $0.uint64($1) }
+        if let time = value.endedSince { field(11, isEssential: true) { $0.timestamp(time) } }
+        if let time = value.endedBefore { field(12, isEssential: true) { $0.timestamp(time) } }
     }
 
     public mutating func listReply(_ value: ListReply) {
@@ -153,6 +155,8 @@ extension ByteReader {
             case 8: request.group = ErrorGroupID(rawValue: try reader.uint32())
             case 9: request.isOfMessages = try reader.bool()
             case 10: request.retry = try reader.uint64()
+            case 11: request.endedSince = try reader.timestamp()
+            case 12: request.endedBefore = try reader.timestamp()
             default: return false
             }
             return true

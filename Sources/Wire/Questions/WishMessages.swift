@@ -9,12 +9,15 @@ public struct Inspection: Hashable, Sendable {
     public var cause: WaitCause
     /// Why its owner takes no submissions; nil: it does.
     public var unreadiness: String?
+    /// The first task of its ordering key, if it waits behind that task. Nodes up to version 1.2 do not report it.
+    public var head: TaskID?
 
-    public init(record: TaskRecord, accepter: NodeName?, cause: WaitCause, unreadiness: String?) {
+    public init(record: TaskRecord, accepter: NodeName?, cause: WaitCause, unreadiness: String?, head: TaskID? = nil) {
         self.record = record
         self.accepter = accepter
         self.cause = cause
         self.unreadiness = unreadiness
+        self.head = head
     }
 }
 
@@ -77,6 +80,7 @@ extension ByteWriter {
             writer.waitCause(value.cause)
             writer.optional(value.unreadiness) { $0.text($1, upTo: Limits.reasonBytes) }
         }
+        field(1, value?.head) { $0.taskID($1) }
     }
 
     private mutating func waitCause(_ value: WaitCause) {
@@ -160,8 +164,9 @@ extension ByteWriter {
 }
 
 extension ByteReader {
+    /// The last value of its message.
     public mutating func inspection() throws(WireError) -> Inspection? {
-        try optional { reader throws(WireError) in
+        var inspection: Inspection? = try optional { reader throws(WireError) in
             Inspection(
                 record: try reader.taskRecord(),
                 accepter: try reader.optional { reader throws(WireError) in try reader.nodeName() },
@@ -170,6 +175,13 @@ extension ByteReader {
                     try reader.string(upTo: Limits.reasonBytes, "reason")
                 })
         }
+        try fields(isLast: true) { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            let head = try reader.taskID()
+            inspection?.head = head
+            return true
+        }
+        return inspection
     }
 
     private mutating func waitCause() throws(WireError) -> WaitCause {
