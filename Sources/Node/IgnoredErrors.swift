@@ -40,7 +40,7 @@ final class IgnoredErrors: Sendable {
     ///   - effect: what is missing now, and until when.
     ///   - isComplaint: `status` tells of it if it goes on. Not if it does so by other words.
     func note(_ reason: String, at place: Place, _ effect: String, isComplaint: Bool, now: Instant) {
-        let text = "\(reason): \(effect)"
+        let text = "\(reason); \(effect)"
         let unlogged = entries.withLock { entries -> Int? in
             var entry = entries[place] ?? Entry()
             defer { entries[place] = entry }
@@ -59,7 +59,7 @@ final class IgnoredErrors: Sendable {
         }
         guard let unlogged else { return }
         logger.warning(
-            "an error is ignored",
+            "continuing after an error",
             metadata: [
                 "place": "\(place.rawValue)", "reason": "\(reason)", "effect": "\(effect)", "unlogged": "\(unlogged)",
             ])

@@ -109,10 +109,11 @@ actor MembershipActor {
         case .nothing: break
         case .forged:
             node.ignore(
-                "a datagram from \(address) names the cluster key, and was not sealed with it", at: .datagram,
-                "it is left out", isComplaint: false)
+                "a gossip packet from \(address) has the cluster key's ID, but failed authentication", at: .datagram,
+                "the packet was dropped", isComplaint: false)
         case .mismatch(let mismatch, let notice):
-            node.ignore(node.complaint(of: mismatch), at: .clusterKey, "its datagrams are left out", isComplaint: false)
+            node.ignore(
+                node.complaint(of: mismatch), at: .clusterKey, "its gossip packets are dropped", isComplaint: false)
             if let notice { channel?.send(notice, to: address) }
         }
     }
@@ -129,11 +130,11 @@ actor MembershipActor {
             guard incompatible.value(of: address, at: node.now) == nil else { return }
             incompatible.set(address, to: (), at: node.now)
             node.logger.warning(
-                "a node of this cluster runs another version, and the two do not understand each other: stop all nodes, then start them with one version",
+                "another node of this cluster runs an incompatible version; stop all nodes, then start them with the same version",
                 metadata: ["node": "\(address)", "its format": "\(version)", "own format": "\(GossipCodec.version)"])
         } catch {
             node.ignore(
-                "a datagram from \(address) cannot be read: \(error)", at: .datagram, "it is left out",
+                "cannot decode a gossip packet from \(address): \(error)", at: .datagram, "the packet was dropped",
                 isComplaint: false)
         }
     }
@@ -180,11 +181,11 @@ actor MembershipActor {
         case .answered(let id, let duration):
             node.distances.measured(duration, to: id.name)
         case .declaredDead(let accuser):
-            node.logger.warning("declared dead", metadata: ["by": "\(accuser)"])
+            node.logger.warning("another node declared this node dead", metadata: ["by": "\(accuser)"])
             node.views.returnUnderNewGeneration()
         case .outlived(let former):
             node.logger.warning(
-                "the clock was set back: an earlier process of this name began later",
+                "the system clock moved backward: a previous process of this node has a later start time",
                 metadata: ["earlier": "\(former)"])
             // That process may only have been cut off. Then it returns under the very next generation, which two must not have.
             node.views.returnUnderNewGeneration(above: Generation(former.generation.rawValue + Limits.namesakeLead))
@@ -198,7 +199,8 @@ actor MembershipActor {
 
     private func pushPull(_ id: NodeID) {
         node.call(.pushPull, state(), at: id, within: .seconds(5)) { [self] result in
-            guard let records = node.value(of: result, at: .question, "members are compared again later") else {
+            guard let records = node.value(of: result, at: .question, "the member list will be synchronized later")
+            else {
                 return
             }
             onLoop { $0.handle(.merge(records, from: id)) }

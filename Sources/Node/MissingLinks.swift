@@ -12,7 +12,7 @@ final class MissingLinks: Sendable {
 
     private let gaps = Mutex<[NodeName: Gap]>([:])  // Bound: members.
 
-    /// What a complaint begins with.
+    /// The start of the warning. Nodes of every release find it in each other's status by this prefix, so it must not change.
     static func words(from one: NodeName, to other: NodeName) -> String { "\(one) has had no link to \(other) since " }
 
     func closed(to name: NodeName) { gaps.withLock { $0[name] = nil } }
@@ -33,7 +33,7 @@ extension NodeService {
     func missingLink(from owner: NodeName, to executor: NodeName?) async -> String? {
         guard let executor, executor != owner, node.view?.member(executor) != nil else { return nil }
         let answer = await node.call(.status, (), at: owner, within: Limits.statusPatience)
-        let status = node.value(of: answer, at: .question, "why a task waits is not told in full")
+        let status = node.value(of: answer, at: .question, Self.incompleteExplanation)
         return status?.complaints.first { $0.hasPrefix(MissingLinks.words(from: owner, to: executor)) }
     }
 }
@@ -53,10 +53,11 @@ extension OwnedQueue {
     var linkComplaints: [String] {
         missingLinks.map { profile, name, gap in
             let since = Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - gap.since).milliseconds)
-            return MissingLinks.words(from: node.name, to: name) + "\(since.rfc3339), though gossip hears of it: "
-                + "\(gap.reason.sentence). What the two have to tell each other goes by way of others, or waits: "
+            return MissingLinks.words(from: node.name, to: name)
+                + "\(since.rfc3339) (\(gap.reason.sentence)), although gossip "
+                + "reports it alive, so traffic between them is relayed or delayed; "
                 + (gap.reason.cure
-                    ?? "let \(node.name) connect to \(profile.peer) over TCP, and \(name) to \(node.name)")
+                    ?? "allow TCP connections from \(node.name) to \(profile.peer) and from \(name) to \(node.name)")
         }
     }
 }
@@ -65,15 +66,15 @@ extension PeerError {
     /// For people.
     var sentence: String {
         switch self {
-        case .unknownPeer: "gossip takes it for gone"
-        case .unreachable(let end): "there is no connection (\(end.sentence))"
-        case .linkLost(let end): "the connection ended meanwhile (\(end.sentence))"
-        case .overloaded: "too much is on its way to it already"
-        case .tooLarge(let bytes): "\(bytes) bytes are more than a message may have"
-        case .timedOut: "it has not answered in time: it has too much to do, or its disk is slow"
+        case .unknownPeer: "gossip reports the node as down"
+        case .unreachable(let end): "not connected: \(end.sentence)"
+        case .linkLost(let end): "disconnected during the request: \(end.sentence)"
+        case .overloaded: "too many messages are queued for the node"
+        case .tooLarge(let bytes): "the message is too large at \(bytes) bytes"
+        case .timedOut: "the request timed out; the node may be overloaded or have a slow disk"
         case .refused(let objection): objection.reason
-        case .shutDown: "this node is stopping"
-        case .cannotListen(let address, let reason): "\(address) cannot be listened at: \(reason)"
+        case .shutDown: "this node is shutting down"
+        case .cannotListen(let address, let reason): "cannot listen on \(address): \(reason)"
         }
     }
 }
@@ -82,28 +83,28 @@ extension LinkEnd {
     /// For people.
     var sentence: String {
         switch self {
-        case .closed, .goodbye: "it was closed"
-        case .lost: "the connection broke"
-        case .silent: "nothing comes back"
-        case .connectionRefused: "the connection is refused"
+        case .closed, .goodbye: "connection closed"
+        case .lost: "connection lost"
+        case .silent: "no response"
+        case .connectionRefused: "connection refused"
         case .unreachable(let reason): reason
-        case .noHello: "a connection is accepted, and then nothing is said"
-        case .refused(.versions(let theirs)): "it speaks the versions \(theirs) of the protocol"
-        case .refused(.clusterName(let name)): "it belongs to the cluster \(name)"
-        case .refused(.cluster): "it belongs to another cluster of the same name"
-        case .refused(.wrongNode(let actual)): "\(actual) answers in its place"
-        case .refused(.itself): "this node itself answers there"
-        case .violation(let violation): "it breaks the protocol (\(violation))"
-        case .overCapacity: "it has as many links as it may"
+        case .noHello: "handshake timed out"
+        case .refused(.versions(let theirs)): "the peer supports only protocol versions \(theirs)"
+        case .refused(.clusterName(let name)): "the peer belongs to cluster \(name)"
+        case .refused(.cluster): "the peer belongs to a different cluster with the same name"
+        case .refused(.wrongNode(let actual)): "a different node, \(actual), is listening at that address"
+        case .refused(.itself): "that address leads back to this node"
+        case .violation(let violation): "protocol violation: \(violation)"
+        case .overCapacity: "connection limit reached"
         }
     }
 
     /// Nil: the network is to be mended.
     fileprivate var cure: String? {
         switch self {
-        case .refused(.versions): "upgrade the older of the two"
-        case .refused(.clusterName), .refused(.cluster): "give each cluster a name of its own (--cluster)"
-        case .refused(.wrongNode), .refused(.itself): "give each node a --name and an address (--advertise) of its own"
+        case .refused(.versions): "upgrade the older node"
+        case .refused(.clusterName), .refused(.cluster): "give each cluster a distinct --cluster name"
+        case .refused(.wrongNode), .refused(.itself): "give each node its own --name and --advertise address"
         default: nil
         }
     }

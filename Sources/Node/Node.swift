@@ -50,7 +50,7 @@ public final class Node: Sendable {
         let volume = DiskVolume(configuration.dataDirectory, on: loop, usesIOUring: configuration.usesIOUring)
         if let kind = NetworkFileSystem.name(of: configuration.dataDirectory) {
             logger.warning(
-                "the data folder is on a network file system: after a cut another process may get its lock, and spoil the journal",
+                "the data directory is on a network file system, where a partition can let a second process take its lock and corrupt the journal; use a local disk",
                 metadata: ["folder": "\(configuration.dataDirectory)", "kind": "\(kind)"])
         }
         let stored = try StoredNode(configuration, volume: volume, on: loop, seed: random.next(), logger: logger)

@@ -66,7 +66,7 @@ package final class NodeCore: Sendable {
         // Before any primary can ask.
         await onLoop { [context] in
             context.door.onRefusal = { [weak context] reason in
-                context?.ignore(reason, at: .clusterKey, "its connection is closed", isComplaint: false)
+                context?.ignore(reason, at: .clusterKey, "the connection was closed", isComplaint: false)
             }
             guard let view = context.view else { return }
             context.replicas.recall(view)

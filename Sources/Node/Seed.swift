@@ -57,11 +57,11 @@ extension NodeContext {
         let missing = missingSeeds.map { seed in
             let addresses = seed.addresses.filter { $0 != seed.name }.map { "\($0)" }.joined(separator: ", ")
             return seed.addresses.isEmpty
-                ? "\(seed.name) (the name service does not know it)"
+                ? "\(seed.name) (DNS lookup failed)"
                 : "\(seed.name)" + (addresses.isEmpty ? "" : " (at \(addresses))")
         }
         let founder = isFirstSeed ? "\(name) is the first seed, and" : "the first seed, \(first.name),"
-        return "\(founder) founds the cluster when it hears from most of the seeds"
+        return "\(founder) bootstraps the cluster once a majority of the seeds responds"
             + (missing.isEmpty ? "" : "; \(name) has not heard from \(missing.joined(separator: ", "))")
     }
 }

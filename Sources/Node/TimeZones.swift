@@ -33,18 +33,18 @@ extension TimeZoneRules {
     /// As this system knows it. UTC is known everywhere.
     static func installed(_ name: String) throws(ScheduleError) -> TimeZoneRules {
         if name == "UTC" || name == "Etc/UTC" { return .utc }
-        guard isValid(name) else { throw ScheduleError("\"\(name)\" cannot be the name of a time zone") }
+        guard isValid(name) else { throw ScheduleError("\"\(name)\" is not a valid time zone name") }
         for folder in folders {
             var bytes: [UInt8]?
             do throws(SystemError) {
                 bytes = try DurableFile.read("\(folder)/\(name)", upTo: Limits.zoneFileBytes)
             } catch {
-                throw ScheduleError("the time zone \(name) cannot be read: \(error)")
+                throw ScheduleError("cannot read time zone \(name): \(error)")
             }
             if let bytes { return try TimeZoneRules(name: name, file: bytes) }
         }
         throw ScheduleError(
-            "there is no time zone \(name) on this node: expected a name such as Europe/Zurich, and its file in \(folders[0])"
+            "unknown time zone \(name); use a name such as Europe/Zurich that is installed in \(folders[0]) on this node"
         )
     }
 }

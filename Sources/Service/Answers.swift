@@ -69,7 +69,8 @@ extension ClusterService {
         switch await submit([spec]).first {
         case .accepted(let task): id = task.id
         case .refused(.unconfirmed), .refused(.keyPending), nil:
-            return .refused(.unavailable("the node that decides did not answer in time; nothing was kept: try again"))
+            return .refused(
+                .unavailable("the responsible node did not respond in time, so nothing was stored; try again"))
         case .refused(let refusal): return .refused(refusal)
         }
         do throws(Untold) {

@@ -37,12 +37,12 @@ public struct KeyReport: Sendable, Hashable {
     /// Why the key cannot be required now; nil: it can.
     public var obstacle: String? {
         if let silent = names(where: { $0 == nil }) {
-            return "nothing is known of the keys of \(silent): each member has to run, in a version that knows keys"
+            return "cannot check the keys of \(silent); every node must be running a version that supports cluster keys"
         }
         if let lacking = names(where: { $0 == [] }) {
-            return "there is no cluster key at \(lacking): start each node with --cluster-key, one after the other"
+            return "the cluster key is missing on \(lacking); restart each node with --cluster-key, one at a time"
         }
-        return common.isEmpty ? "no key is at all members: give each node the same file" : nil
+        return common.isEmpty ? "the nodes have no key in common; give all nodes the same key file" : nil
     }
 
     /// What an operator does next.
@@ -51,23 +51,23 @@ public struct KeyReport: Sendable, Hashable {
         if let mismatch = mismatches.first { return mismatch }
         if !absent.isEmpty {
             return
-                "the keys of \(absent.map(\.rawValue).joined(separator: ", ")) are unknown (stopped or locked out): "
-                + "give each the current key file, and remove no key until it has rejoined. Ignore nodes that you "
+                "the keys of \(absent.map(\.rawValue).joined(separator: ", ")) are unknown (stopped or locked out); "
+                + "give each node the current key file, and do not remove a key until it has rejoined. Ignore nodes that you "
                 + "have removed permanently" + (openAPINotice.map { ". Also, \($0)" } ?? "")
         }
-        guard isRequired else { return "all members have the key: `apus key require` refuses everybody else" }
+        guard isRequired else { return "all nodes have the key; run `apus key require` to reject nodes without it" }
         let common = common
         if let new = all.first(where: { !common.contains($0) }),
             let lacking = names(where: { $0?.contains(new) == false })
         {
             return
-                "key \(new) is not at \(lacking): add it there, or remove it at the others. Keep \(common[0]) until then"
+                "key \(new) is missing on \(lacking); add it there or remove it from the other nodes, and keep key \(common[0]) until then"
         }
         if common.count > 1 {
-            return "all members have all keys: the old one can be removed, at one node after the other"
+            return "all nodes have all keys; you can now remove the old key, one node at a time"
         }
-        let admitted = "only nodes with key \(common[0]) are let in"
-        return openAPINotice.map { "\(admitted), but \($0)" } ?? "nothing is to be done: \(admitted)"
+        let admitted = "only nodes with key \(common[0]) can join"
+        return openAPINotice.map { "\(admitted), but \($0)" } ?? "no action needed: \(admitted)"
     }
 
     private func names(where fits: ([String]?) -> Bool) -> String? {

@@ -15,7 +15,7 @@ public struct LogLoss: Sendable {
     package func complaint(of node: NodeName) -> String? {
         !isGoingOn
             ? nil
-            : "nobody reads the log of \(node): \(lines) lines of it are lost, and the node goes on; look at what takes its "
-                + "standard error (a log driver that stands still, or a full disk)"
+            : "\(node) has dropped \(MessageText.count(lines, "log line")), because its standard error is not being read; check for "
+                + "a stalled log driver or a full disk"
     }
 }

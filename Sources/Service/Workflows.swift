@@ -47,7 +47,7 @@ public struct WorkflowDraft: Sendable, Hashable {
     public static let nameLabel = "name"
 
     public static let sizeRule =
-        "a workflow may have \(Limits.workflowTasks) steps outside of groups, and \(Limits.workflowGroups) groups with \(Limits.groupedSteps) steps in all"
+        "a workflow can have at most \(Limits.workflowTasks) ungrouped steps, and at most \(Limits.workflowGroups) groups with \(Limits.groupedSteps) steps in total"
 
     /// The workflow and its tasks, under these ids.
     public func specs(ids: [TaskID]) -> [TaskSpec] {
@@ -86,15 +86,15 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// Why no ledger takes it as it is; nil: one does.
     public var excess: String? {
         guard steps.count <= Limits.workflowTasks else {
-            return "\(steps.count) tasks are more than the \(Limits.workflowTasks) that a workflow may have"
+            return "a workflow can have at most \(Limits.workflowTasks) tasks, got \(steps.count)"
         }
         for step in steps {
             var spec = step.spec
             spec.workflow = WorkflowPart(workflow: TaskID(high: 0, low: 0), ref: step.ref, role: .step)
-            if let excess = spec.excess { return "task \"\(step.ref)\" cannot be taken: \(excess)" }
+            if let excess = spec.excess { return "task \"\(step.ref)\" is invalid: \(excess)" }
         }
         guard cost <= Limits.workflowBytes else {
-            return "together they take about \(cost) bytes, \(Limits.workflowBytes) is the most"
+            return "the tasks total about \(cost) bytes, which exceeds the limit of \(Limits.workflowBytes)"
         }
         return nil
     }

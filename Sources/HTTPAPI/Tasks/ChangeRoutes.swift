@@ -202,7 +202,8 @@ extension API {
             var story = try await service.story(of: id)
             if let token = confined {
                 story.explanation = story.explanation.restricted { task in
-                    task.type != WorkflowDraft.taskType && token.covers(queue: task.queue) && token.covers(type: task.type)
+                    task.type != WorkflowDraft.taskType && token.covers(queue: task.queue)
+                        && token.covers(type: task.type)
                 }
             }
             return json(WhyDocument(story))
@@ -215,7 +216,7 @@ extension API {
             // The very thing that is asked for.
             case .unavailable(let reason), .unconfirmed(let reason):
                 let detail = "The task's state is unknown: \(reason)."
- return json(WhyDocument(id, Explanation(reason: .ownerUnreachable, detail: detail)))
+                return json(WhyDocument(id, Explanation(reason: .ownerUnreachable, detail: detail)))
             }
         }
     }

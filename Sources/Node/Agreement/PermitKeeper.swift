@@ -67,7 +67,9 @@ final class PermitKeeper: @unchecked Sendable {
         for voter in view.voters {
             guard let process = node.process(voter.name) else { continue }
             node.call(.permit, request, at: process, within: Limits.fence) { [self] result in
-                guard let reply = node.value(of: result, at: .question, "a permit is asked for again") else { return }
+                guard let reply = node.value(of: result, at: .question, "the quorum check will be retried") else {
+                    return
+                }
                 learn(reply.knowsSuccessions, of: process)
                 if let time = reply.time, process != node.identity {
                     clocks.heard(
@@ -126,7 +128,8 @@ final class PermitKeeper: @unchecked Sendable {
         guard isValid != wasValid else { return }
         wasValid = isValid
         if !isValid, end != nil {
-            node.logger.warning("no majority of the voters answers: nothing is started or accepted here")
+            node.logger.warning(
+                "quorum lost; this node does not accept or start tasks until a majority of voters responds")
         }
         node.colleagues.slots.onLoop { $0.permitChanged(isValid: isValid) }
         node.colleagues.queue.onLoop { $0.standingChanged() }

@@ -18,7 +18,7 @@ extension ViewKeeper {
         planned = nil
         salt = random.next()
         node.logger.info(
-            "view installed",
+            "cluster view installed",
             metadata: [
                 "view": "\(view.number)", "members": "\(view.members.map(\.id.name))",
                 "voters": "\(view.voters.map(\.name))",
@@ -99,13 +99,14 @@ extension ViewKeeper {
     private func resume(as generation: Generation, _ result: Result<Void, SystemError>) {
         isReturning = false
         guard case .success = result else {
-            return node.colleagues.node.stopBecause("the new generation cannot be written: \(result)")
+            return node.colleagues.node.stopBecause("cannot write this node's new generation number to disk: \(result)")
         }
         // Promises may have been made while the file was being written.
         var newest = agreement.record
         newest.generation = generation
         let identity = NodeID(name: node.name, generation: generation)
-        node.logger.warning("returning under a new generation", metadata: ["generation": "\(generation)"])
+        node.logger.warning(
+            "rejoining the cluster with a new generation number", metadata: ["generation": "\(generation)"])
         node.identity = identity
         epoch += 1
         agreement = ViewAgreement(

@@ -18,7 +18,7 @@ extension ViewKeeper {
     func outbid(_ other: View) {
         guard other.number > agreement.overriding else { return }
         node.logger.warning(
-            "others have forced a view, and this one has a majority: it goes on",
+            "other nodes forced a recovery, but this node's side has quorum and overrides it",
             metadata: ["theirs": "\(other.number)", "ours": "\(view?.number ?? 0)"])
         agreement.overriding = other.number
         reconsider()

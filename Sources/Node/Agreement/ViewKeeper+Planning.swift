@@ -227,7 +227,10 @@ extension ViewKeeper {
                 learn(node.replicas.positions(of: ledgers))
             } else if let id = node.peers[name] {
                 node.call(.positions, ledgers, at: id, within: patience) { [self] result in
-                    guard let positions = node.value(of: result, at: .question, "the next view does without them")
+                    guard
+                        let positions = node.value(
+                            of: result, at: .question,
+                            "the next cluster view is planned without this node's replica positions")
                     else {
                         return
                     }

@@ -23,17 +23,19 @@ extension ViewKeeper {
 
         var description: String {
             switch self {
-            case .noView: "this node has no view of a cluster"
+            case .noView: "this node has not joined a cluster"
             case .notNeeded(let living, let needed):
-                "\(living) voters are there and \(needed) are needed: the cluster decides by itself"
-            case .nothingLost: "a copy of every task is here, or on its way back: there is nothing to give up"
-            case .behind(let number, let name): "\(name) has the later view \(number): it is being fetched, try again"
+                "recovery is not needed: the cluster has quorum (voters alive: \(living), required: \(needed))"
+            case .nothingLost: "nothing to give up: every task has a replica that is available or coming back"
+            case .behind(let number, let name):
+                "this node is fetching a newer cluster view (\(number)) from \(name); try again"
             case .answered(let member):
-                "\(member.id.name) answers at \(member.profile.peer), though this node takes it for gone: the two do not hear each "
-                    + "other's gossip (UDP, \(member.profile.gossip)), or the cluster goes on without this node; see the status there"
-            case .underWay: "a view is being forced already"
+                "\(member.id.name) responds at \(member.profile.peer), although this node considers it dead; either gossip "
+                    + "between them is blocked (UDP, \(member.profile.gossip)) or the cluster is running without this node, "
+                    + "so check the status of \(member.id.name)"
+            case .underWay: "a recovery is already in progress"
             case .failed(let reason): reason
-            case .stopped: "this node is stopping"
+            case .stopped: "this node is shutting down"
             }
         }
     }
@@ -85,13 +87,13 @@ extension ViewKeeper {
         after view: View, _ givingUp: Bool, _ completion: @escaping @Sendable (Result<View, ForceRefusal>) -> Void
     ) {
         guard forcing == nil else { return completion(.failure(.underWay)) }
-        node.logger.warning("an operator forces a view", metadata: ["after": "\(view.number)"])
+        node.logger.warning("an operator started a forced recovery", metadata: ["after": "\(view.number)"])
         let until = node.now + Limits.forcePatience
         forcing = Forcing(view: view.number, isGivingUp: givingUp, until: until, completion: completion)
         rollCall = RollCall()
         _ = node.scheduler.schedule(after: Limits.forcePatience) { [self] in
             guard forcing?.until == until else { return }
-            endForcing(.failure(.failed("the view could not be installed in time: try again")))
+            endForcing(.failure(.failed("the recovery timed out; try again")))
         }
         goOnForcing()
     }
@@ -110,13 +112,15 @@ extension ViewKeeper {
     /// Once the lengths of the replicas are known, or took too long.
     func goOnForcing() {
         guard let view, let forcing, forcing.number == nil else { return }
-        guard view.number == forcing.view else { return endForcing(.failure(.failed("another view was installed"))) }
+        guard view.number == forcing.view else {
+            return endForcing(.failure(.failed("the cluster changed during the recovery; check its status")))
+        }
         if let refusal = objection(to: view, forcing.isGivingUp) { return endForcing(.failure(refusal)) }
         let observed = observations(view)
         let wanted = ViewPlanner.positionsWantedToForce(view, observed)
         guard hasPositions(of: wanted, patience: Limits.coldRollCall) else { return }
         guard let forced = ViewPlanner.recovered(after: view, observations(view), salt: salt) else {
-            return endForcing(.failure(.failed("nobody is alive")))
+            return endForcing(.failure(.failed("no live node is available to recover the cluster")))
         }
         self.forcing?.number = forced.number
         handle(.force(forced))
@@ -125,7 +129,9 @@ extension ViewKeeper {
     func endForcing(with view: View) {
         guard let forcing else { return }
         guard view.number == forcing.number else {
-            return endForcing(.failure(.failed("view \(view.number) was installed instead")))
+            return endForcing(
+                .failure(
+                    .failed("the cluster changed during the recovery (now at view \(view.number)); check its status")))
         }
         endForcing(.success(view))
     }

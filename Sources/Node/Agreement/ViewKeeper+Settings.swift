@@ -24,7 +24,8 @@ extension ViewKeeper {
     /// `completion` is called once, on the loop.
     func change(_ operation: SettingsOperation, _ completion: @escaping @Sendable (SettingsOutcome) -> Void) {
         guard let view, isConfirmed, !isStopped else {
-            return completion(.unavailable("\(node.name) is not part of a cluster that can decide now"))
+            return completion(
+                .unavailable("\(node.name) cannot change settings until it is part of a cluster with quorum"))
         }
         do throws(SettingsRefusal) {
             // One that changes nothing needs a view as well: an earlier one, whose outcome nobody knows, is void by it.
@@ -33,7 +34,7 @@ extension ViewKeeper {
             return completion(.refused(error))
         }
         guard changes.count < Limits.pendingChanges else {
-            return completion(.unavailable("\(changes.count) changes wait for the next view already"))
+            return completion(.unavailable("\(changes.count) settings changes are already pending; try again"))
         }
         let id = random.next()
         let until = node.now + Limits.changePatience
@@ -49,7 +50,7 @@ extension ViewKeeper {
             return change.completion(
                 .unconfirmed(
                     canDecide
-                        ? "no view with this change was decided in time" : "no majority of the voters can be reached"))
+                        ? "the cluster did not confirm the change in time" : "the cluster has no quorum"))
         }
         node.tellVoters(of: view, .change(SettingsChange(id: id, view: change.view, operation: change.operation)))
         _ = node.scheduler.schedule(after: Limits.changeInterval) { [self] in ask(for: id) }
@@ -65,7 +66,7 @@ extension ViewKeeper {
             } else if view.number > change.view &+ 1, view.settings.applied.count == Limits.appliedChanges {
                 // It may have been made by a view that this node has missed, and be told of no more.
                 changes[id] = nil
-                change.completion(.unconfirmed("\(node.name) has missed the views that tell of it"))
+                change.completion(.unconfirmed("\(node.name) missed the cluster update that would confirm the change"))
             } else {
                 change.view = view.number
                 changes[id] = change
@@ -110,7 +111,7 @@ extension ViewKeeper {
 
     func endChanges() {
         for id in changes.keys.sorted() {
-            changes.removeValue(forKey: id)?.completion(.unconfirmed("\(node.name) is stopping"))
+            changes.removeValue(forKey: id)?.completion(.unconfirmed("\(node.name) is shutting down"))
         }
     }
 }

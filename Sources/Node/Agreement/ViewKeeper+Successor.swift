@@ -52,8 +52,8 @@ extension ViewKeeper {
         node.logger.critical("this node was replaced", metadata: ["by": "\(successor)"])
         let place = address.map { " at \($0)" } ?? ""
         node.colleagues.node.stopBecause(
-            "\(node.name) was replaced: a later start of that name runs\(place) with another data folder; "
-                + "start this one with a folder and a --name of its own, or stop the other one first")
+            "\(node.name) was replaced by a newer node\(place) with the same name and a different data directory; "
+                + "stop that node first, or start this one with its own --name and data directory")
     }
 }
 

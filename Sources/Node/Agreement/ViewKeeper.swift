@@ -222,10 +222,10 @@ final class ViewKeeper: @unchecked Sendable {
         case .install(let view):
             install(view)
         case .confirmed:
-            node.logger.info("view confirmed", metadata: ["view": "\(view?.number ?? 0)"])
+            node.logger.info("cluster view confirmed", metadata: ["view": "\(view?.number ?? 0)"])
             if let coldUntil = agreement.coldUntil {
                 node.logger.info(
-                    "the cluster was down: waiting for the other voters",
+                    "the whole cluster was down; waiting for the other voters to start",
                     metadata: ["atMost": "\(coldUntil - node.now)"])
             }
             node.colleagues.queue.onLoop { $0.standingChanged() }
@@ -237,7 +237,8 @@ final class ViewKeeper: @unchecked Sendable {
             noticeRegistry()
             tell(.claim(number: number, mark: mark))
         case .refused(let refusal, let name):
-            node.logger.warning("view message refused", metadata: ["from": "\(name)", "reason": "\(refusal)"])
+            node.logger.warning(
+                "rejected a cluster view message", metadata: ["from": "\(name)", "reason": "\(refusal)"])
         }
     }
 
@@ -255,7 +256,10 @@ final class ViewKeeper: @unchecked Sendable {
             handle(.persisted(ticket: ticket))
         case .failure(let error) where error.code == ENOSPC || error.code == EDQUOT:
             // More than was set aside: the node goes on with the view that it has, until there is room.
-            if !isDiskFull { node.logger.error("no room for the next view", metadata: ["error": "\(error)"]) }
+            if !isDiskFull {
+                node.logger.error(
+                    "cannot save the next cluster view: the disk is full", metadata: ["error": "\(error)"])
+            }
             isDiskFull = true
             _ = node.scheduler.schedule(after: Limits.viewRest) { [self, epoch] in
                 // A later record has this one in it.
@@ -264,7 +268,7 @@ final class ViewKeeper: @unchecked Sendable {
         case .failure(let error):
             // Nothing that rests on this record is said: the node neither votes nor installs. It cannot go on like
             // this.
-            node.logger.critical("the view cannot be written", metadata: ["error": "\(error)"])
+            node.logger.critical("cannot write the cluster view to disk", metadata: ["error": "\(error)"])
             node.colleagues.node.stopBecause("\(error)")
         }
     }

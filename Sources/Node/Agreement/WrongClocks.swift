@@ -33,13 +33,13 @@ struct WrongClocks {
         let others = wrong.keys.sorted()
         // Of two nobody knows which one is wrong: one of them tells.
         if ahead.count == 1, let other = others.first, other < name { return nil }
-        let size = "\(error.magnitude.components.seconds) s"
+        let size = "\(error.magnitude.components.seconds)s"
         let which =
             ahead.count == 1
             ? "the clocks of \(name) and \(others.map(\.rawValue).joined()) differ by \(size)"
-            : "the clock of \(name) is \(size) \(error > .zero ? "ahead of" : "behind") those of most others"
+            : "the clock of \(name) is \(size) \(error > .zero ? "ahead of" : "behind") most other nodes"
         return which
-            + ": tasks with a time and schedules begin by the clock of the node that has them; set it by a time server "
+            + ", so delayed tasks and schedules may start at the wrong time; enable time synchronization "
             + "(`timedatectl set-ntp true`)"
     }
 }

@@ -45,7 +45,9 @@ struct BackupLines: Sendable {
             do throws(JSONError) {
                 line = try Self.line(bytes, start..<end)
             } catch {
-                throw .invalid("line \(number)", "is no line of a backup: \(error.reason)")
+                throw .invalid(
+                    "line \(number)", "is not a valid backup line (\(error.reason)); expected a file from `apus backup`"
+                )
             }
             if line.kind == "backup" { head = start }
             if let problem = take(line, of: bytes, after: head.map { bytes[$0..<start] }, epoch) {
@@ -87,15 +89,17 @@ struct BackupLines: Sendable {
         case "more": return nil
         case "backup":
             return line.numbers.version == Double(BackupWriter.version)
-                ? nil : "is of another version than \(BackupWriter.version), which this node reads: upgrade the nodes"
+                ? nil
+                : "has an unsupported backup version (this node reads version \(BackupWriter.version)); upgrade the nodes"
         case "end":
             guard let before else { return nil }
             var checksum = BackupChecksum()
             checksum.update(before)
             if line.numbers.checksum == Double(checksum.value) { return nil }
             let isCRLF = before.dropLast().last == 0x0D
-            return "has another checksum than the lines before it: "
-                + (isCRLF ? "their line endings were changed to CRLF; convert them to LF" : "some were changed or lost")
+            return "has a checksum that does not match the preceding lines: "
+                + (isCRLF
+                    ? "their line endings were changed to CRLF; convert them to LF" : "some were modified or removed")
         case "key", "task", "workflow", "workflow_end":
             return Self.read(line, epoch) { (reader) throws(WireError) in
                 let (cluster, ledger) = (try reader.clusterID(), try reader.ledgerID())
@@ -118,22 +122,24 @@ struct BackupLines: Sendable {
                 return Self.mismatch("kind", kind, setting.kind)
                     ?? Self.mismatch("name", line.labels.name, setting.name)
             }
-        default: return "has no \"kind\" that this node knows: expected a line as GET /api/export writes it"
+        default: return "has a missing or unknown \"kind\"; expected a line from `apus backup` or GET /api/export"
         }
     }
 
     /// Only `data` is restored, so an edited label would be ignored silently.
     private static func mismatch(_ member: String, _ label: String?, _ encoded: String?) -> String? {
         guard let label, let encoded, label != encoded else { return nil }
-        return "has the \"\(member)\" \"\(label.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encoded)\": "
-            + "lines of a backup cannot be edited, so undo the edit and make the change in the cluster"
+        return "has \"\(member)\": \"\(label.prefix(Limits.nameBytes))\", but its \"data\" is for \"\(encoded)\"; "
+            + "backup lines cannot be edited, so undo the edit and make the change in the cluster"
     }
 
     /// - Parameter take: returns what is wrong with the decoded data.
     private static func read(
         _ line: Line, _ epoch: Instant, _ take: (inout ByteReader) throws(WireError) -> String?
     ) -> String? {
-        guard let data = line.data.flatMap({ Data(base64Encoded: $0) }) else { return "has no \"data\" in base64" }
+        guard let data = line.data.flatMap({ Data(base64Encoded: $0) }) else {
+            return "must have a base64-encoded \"data\" field"
+        }
         do throws(WireError) {
             guard data.count <= Limits.backupEntryBytes else { throw .tooLarge("data") }
             let bytes = try ByteReader.unsealed([UInt8](data))
@@ -145,7 +151,7 @@ struct BackupLines: Sendable {
             try reader.finish()
             return problem
         } catch {
-            return "has \"data\" that is damaged, or of a later version (\(error))"
+            return "has \"data\" that is corrupt or was written by a newer version (\(error))"
         }
     }
 

@@ -169,9 +169,9 @@ extension ByteReader {
         case 5:
             let id = try taskID()
             entry = .closing(id, try bool() ? try taskRecord() : nil)
-        default: throw .invalid("kind of entry")
+        default: throw .invalid("backup entry kind")
         }
-        guard entry.isPlausible else { throw .invalid("entry of a backup") }
+        guard entry.isPlausible else { throw .invalid("backup entry") }
         return entry
     }
 
@@ -184,7 +184,7 @@ extension ByteReader {
             if try bool() { name.orderingKey = try string(upTo: Limits.keyBytes, "ordering key") }
             return .key(shard, name)
         case 2: return .task(try taskID(), step: try taskID())
-        default: throw .invalid("place of a backup")
+        default: throw .invalid("backup position")
         }
     }
 }

@@ -21,10 +21,10 @@ extension NodeService {
         do throws(WireError) {
             cursor = try BackupCursor(text)
         } catch {
-            throw .invalid("?after", "must be \"after\" of the last line of the page before")
+            throw .invalid("?after", "must be the \"after\" value from the last line of the previous page")
         }
         return try await inOneView { (view) async throws(BackupFailure) in
-            guard view.cluster == cursor.cluster else { throw .invalid("?after", "is of another cluster") }
+            guard view.cluster == cursor.cluster else { throw .invalid("?after", "belongs to a different cluster") }
             return try await page(after: cursor, in: view)
         }
     }
@@ -42,7 +42,7 @@ extension NodeService {
                 }
             }
             guard let settings = await currentSettings() else {
-                throw .unavailable(await unreadiness() ?? "the cluster is changing")
+                throw .unavailable(await unreadiness() ?? "cluster membership is changing; try again")
             }
             var writer = BackupWriter(cluster: view.cluster, newest: newest, epoch: epoch, at: node.timestamp)
             for setting in BackupSetting.all(of: settings) { writer.add(setting) }
@@ -91,7 +91,7 @@ extension NodeService {
         switch await load(id, detached) {
         case .here(let bytes): return bytes
         case .lost: return nil
-        case .away: throw .unavailable("none of the nodes answers that keep the large result of \(id.task)")
+        case .away: throw .unavailable("no node that stores the result of task \(id.task) is reachable")
         }
     }
 
@@ -104,7 +104,7 @@ extension NodeService {
         let began = node.now
         while true {
             guard let view = node.view else {
-                throw .unavailable(await unreadiness() ?? "\(node.name) is a member of no cluster yet")
+                throw .unavailable(await unreadiness() ?? "\(node.name) has not joined a cluster yet")
             }
             do {
                 return try await work(view)
@@ -120,7 +120,7 @@ extension NodeService {
         switch await hindrance(to: Limits.vocabularyOfWaits, in: view) {
         case nil: break
         case .tooOld(let name): throw .tooOld(name)
-        case .silent(let name): throw .unavailable("\(name) does not answer")
+        case .silent(let name): throw .unavailable("\(name) is not responding")
         }
     }
 
@@ -140,14 +140,16 @@ extension NodeService {
         case .success(let reply): return reply
         case .failure(let error):
             throw .unavailable(
-                "\(ledger.primary.name), which owns the ledger \(ledger.id), does not answer (\(error.sentence))")
+                "cannot reach \(ledger.primary.name), which owns some of the tasks (\(error.sentence))")
         }
     }
 }
 
 extension BackupFailure {
     static func changing(_ ledger: LedgerAssignment) -> BackupFailure {
-        .unavailable("the ledger \(ledger.id) at \(ledger.primary.name) is changing hands, or waits for its disks")
+        .unavailable(
+            "tasks on \(ledger.primary.name) (ledger \(ledger.id)) are moving to another node or still being written to disk"
+        )
     }
 }
 

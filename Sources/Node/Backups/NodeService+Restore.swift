@@ -21,7 +21,8 @@ extension NodeService {
             switch await useNewWords() {
             case nil: break
             case .olderMember(let name)?: throw .tooOld(name)
-            case .some: throw .unavailable("not all members are known yet to read what a restore writes")
+            case .some:
+                throw .unavailable("not all nodes have confirmed that they support restoring a backup; try again")
             }
         }
         if options.pauses {
@@ -60,7 +61,7 @@ extension NodeService {
     private func change(all operations: [SettingsOperation]) async throws(BackupFailure) -> [SettingsOperation] {
         guard !operations.isEmpty else { return [] }
         guard let present = await currentSettings() else {
-            throw .unavailable(await unreadiness() ?? "the cluster is changing")
+            throw .unavailable(await unreadiness() ?? "cluster membership is changing; try again")
         }
         // Dropped: what is refused here is refused below, and told then.
         let needed = operations.filter { (try? present.applying($0, in: 0)) != present }
@@ -94,7 +95,7 @@ extension NodeService {
             switch try await answer(of: ledger, .restore, errand) {
             case .later: throw .changing(ledger)
             case .full:
-                throw .full("\(ledger.primary.name) has no room for more tasks or keys, in memory or on its disk")
+                throw .full("\(ledger.primary.name) does not have enough memory or disk space for more tasks or keys")
             case .done(let counts):
                 report.tasks += counts.tasks
                 report.workflows += counts.workflows
@@ -146,7 +147,7 @@ extension NodeService {
         if let bytes = item.result {
             let attempt = AttemptID(ledger: ledger.id, id: id.task, token: id.token)
             guard let kept = await keep(Array(bytes), of: attempt) else {
-                throw .full("no node has room for the large result of \(id.task)")
+                throw .full("no node has enough disk space for the result of task \(id.task)")
             }
             detached = kept
         } else {

@@ -34,8 +34,8 @@ extension OwnedQueue {
             let count = outcomes.failures == 1 ? "backup" : "\(outcomes.failures) backups"
             let reason = owner.task(outcomes.lastTask).map { " (\($0.backupFailure))" } ?? ""
             let success = outcomes.lastSuccess.map { "the last successful backup finished at \($0.rfc3339)" }
-            return "the last \(count) of the schedule \(health.schedule) failed\(reason), and "
-                + "\(success ?? "no successful backup is known"): fix the cause, then run "
+            return "the last \(count) of schedule \(health.schedule) failed\(reason), and "
+                + "\(success ?? "no successful backup is known"); fix the cause, then run "
                 + "`apus retry \(outcomes.lastTask)` or wait for the next backup"
         }
     }
@@ -67,7 +67,10 @@ extension [BackupHealth] {
             ) {
                 $0.age.secondsValue
             },
-            gauge("apus_backup_last_success_timestamp_seconds", "When the last successful backup finished; 0: never.") {
+            gauge(
+                "apus_backup_last_success_timestamp_seconds",
+                "Unix time when the last successful backup finished, or 0 if there is none."
+            ) {
                 Double(($0.outcomes?.lastSuccess?.milliseconds ?? 0) / 1000)
             },
         ]

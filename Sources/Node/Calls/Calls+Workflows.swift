@@ -100,7 +100,7 @@ extension Codec {
 
 extension ByteReader {
     fileprivate mutating func hold() throws(WireError) -> WorkflowHold {
-        guard let reason = WorkflowHold.Reason(rawValue: try uint8()) else { throw .invalid("reason of a hold") }
+        guard let reason = WorkflowHold.Reason(rawValue: try uint8()) else { throw .invalid("workflow wait reason") }
         return WorkflowHold(
             reason, task: try taskID(), name: try string(upTo: Limits.holdBytes, "name"),
             taskType: try string(upTo: Limits.holdBytes, "task type"),

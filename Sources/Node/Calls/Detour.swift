@@ -103,7 +103,7 @@ extension NodeContext {
             within: Limits.detourPatience + distances.allowance(to: helper.name)
         ) {
             [self] result in
-            _ = value(of: result, at: .question, "a message to \(process.name) may not have arrived")
+            _ = value(of: result, at: .question, "a message relayed to \(process.name) may have been lost")
         }
         return true
     }
@@ -121,7 +121,9 @@ extension NodeContext {
 
     fileprivate func passOn(_ detour: Detour, _ reply: @escaping @Sendable (Frame?) -> Void) {
         guard isLinked(detour.target) else {
-            return reply(Objection("\(name) has no link to \(detour.target.name) either", isCarriedOut: false).frame)
+            return reply(
+                Objection("relay node \(name) is not connected to \(detour.target.name) either", isCarriedOut: false)
+                    .frame)
         }
         let patience = detour.patience ?? Limits.detourPatience + distances.allowance(to: detour.target.name)
         let limit = min(patience, Limits.longestDetour)
@@ -136,7 +138,7 @@ extension NodeContext {
 
     fileprivate func take(_ detour: Detour, _ reply: @escaping @Sendable (Frame?) -> Void) {
         guard peers[detour.origin.name] == detour.origin, !Self.direct.contains(detour.frame.tag) else {
-            return reply(Objection("\(name) does not know \(detour.origin)", isCarriedOut: false).frame)
+            return reply(Objection("\(name) does not recognize the sender \(detour.origin)", isCarriedOut: false).frame)
         }
         let switchboard = Switchboard(self)
         guard detour.patience != nil else {

@@ -26,19 +26,19 @@ final class Intrusions: Sendable {
     func deed(at now: Instant) -> String? {
         let state = state.withLock { $0 }
         if let order = state.order, now - order.at < Limits.intrusionMemory {
-            return "has refused an order of \(order.from), which is no member"
+            return "rejected an administrative command from \(order.from), which is not a cluster member"
         }
         guard let crowd = state.crowd, now - crowd.at < Limits.intrusionMemory, crowd.count > Limits.members else {
             return nil
         }
-        return "has turned away \(crowd.count) connections of strangers"
+        return "rejected \(crowd.count) connections from unknown peers"
     }
 }
 
 extension OwnedQueue {
     var intrusionComplaint: String? {
         node.intrusions.deed(at: node.now).map {
-            "\(node.name) \($0): close its port for links (--peer) to all but the nodes of this cluster"
+            "\(node.name) \($0); restrict its peer port (--peer) to the nodes of this cluster"
         }
     }
 }

@@ -23,16 +23,18 @@ final class Switchboard: PeerDelegate {
             let isTaken = try suspects.take(WorkDigest.of(frame, from: peer.name)) { () throws(WireError) in
                 try row.take(frame, node, peer, reply)
             }
-            if !isTaken { throw .invalid("message: it has ended this node's process before") }
+            if !isTaken { throw .invalid("message that previously crashed this node") }
         } catch {
             node.logger.warning(
-                "message refused", metadata: ["from": "\(peer)", "tag": "\(frame.tag)", "reason": "\(error)"])
-            reply?(Objection("\(node.name) cannot read the question: \(error)", isCarriedOut: false).frame)
+                "rejected a message from a peer",
+                metadata: ["from": "\(peer)", "tag": "\(frame.tag)", "reason": "\(error)"])
+            reply?(Objection("\(node.name) cannot decode the request: \(error)", isCarriedOut: false).frame)
         }
     }
 
     // MARK: Strangers
 
+    /// Nodes of every release match this phrase to tell a membership race from a replica that cannot read their entries.
     static let membersOnly = "answers this to members of its cluster only"
 
     private func isHeard(_ peer: NodeID, with row: CallTable.Row) -> Bool {
@@ -47,12 +49,13 @@ final class Switchboard: PeerDelegate {
     private func isAcquainted(with peer: NodeID) -> Bool { node.process(peer.name) == peer }
 
     private func turnAway(_ peer: NodeID, _ tag: MessageTag, _ reply: PeerReply?) {
-        let reason = "\(node.name) \(Self.membersOnly), and \(peer.name) is none"
+        let reason = "\(peer.name) is not a cluster member (\(node.name) \(Self.membersOnly))"
         reply?(Objection(reason, isCarriedOut: false).frame)
         // Who joins may have said it a moment too early, and who was removed does not know that yet.
         guard !actors.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {
             return node.logger.debug(
-                "message of one who is no member now refused", metadata: ["from": "\(peer)", "tag": "\(tag)"])
+                "rejected a message from a node that is not currently a member",
+                metadata: ["from": "\(peer)", "tag": "\(tag)"])
         }
         if tag == .order { node.intrusions.refusedOrder(of: peer.name, at: node.now) }
         let count = untold.withLock { [now = node.now] untold -> Int? in
@@ -63,7 +66,7 @@ final class Switchboard: PeerDelegate {
         }
         guard let count else { return }
         node.logger.warning(
-            "a stranger was refused: only members may say this",
+            "rejected a members-only message from an unknown node",
             metadata: ["from": "\(peer)", "tag": "\(tag)", "refused since the last such line": "\(count)"])
     }
 
@@ -72,7 +75,7 @@ final class Switchboard: PeerDelegate {
     private var actors: Colleagues { node.colleagues }
 
     func linkUp(_ peer: NodeID, version: UInt16) {
-        node.logger.debug("link up", metadata: ["peer": "\(peer)", "version": "\(version)"])
+        node.logger.debug("peer connected", metadata: ["peer": "\(peer)", "version": "\(version)"])
         node.linkUp(peer)
         node.missingLinks.closed(to: peer.name)
         node.suspects?.changeInquests { $0.forget(peer) }
@@ -86,7 +89,7 @@ final class Switchboard: PeerDelegate {
     }
 
     func linkDown(_ peer: NodeID, _ reason: LinkEnd) {
-        node.logger.info("link down", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
+        node.logger.info("peer disconnected", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
         node.linkDown(peer, isLost: reason == .lost)
         node.missingLinks.opened(to: peer.name, reason, at: node.now)
         // Before anything else happens here: it may begin the same.
@@ -99,28 +102,30 @@ final class Switchboard: PeerDelegate {
     }
 
     func processGone(_ peer: NodeID) {
-        node.logger.warning("process gone", metadata: ["peer": "\(peer)"])
+        node.logger.warning("peer process exited", metadata: ["peer": "\(peer)"])
         actors.membership.onLoop { $0.handle(.exitProof(peer)) }
     }
 
     func peerEvent(_ event: PeerEvent) {
         switch event {
-        case .accepted: node.logger.debug("link event", metadata: ["event": "\(event)"])
+        case .accepted: node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
         case .acceptedEnded(let peer, let reason):
-            node.logger.debug("link event", metadata: ["event": "\(event)"])
+            node.logger.debug("peer connection event", metadata: ["event": "\(event)"])
             if reason == .lost { node.suspectWork(of: peer, isLost: true, isInbound: true) }
         case .dialFailed(let peer, let reason):
             node.missingLinks.opened(to: peer.id.name, reason, at: node.now)
             node.logger.warning(
-                "a link cannot be made",
+                "cannot connect to a peer",
                 metadata: ["peer": "\(peer.id)", "address": "\(peer.address)", "reason": "\(reason.sentence)"])
         case .rejected(let address, let reason):
             if reason == .overCapacity { node.intrusions.turnedAway(at: node.now) }
             node.ignore(
-                "a connection from \(address) is no link: \(reason.sentence)", at: .link, "nobody is served by it",
+                "rejected a peer connection from \(address): \(reason.sentence)", at: .link,
+                "the connection was closed",
                 isComplaint: false)
         case .acceptFailed(let reason):
-            node.ignore("no connection can be accepted: \(reason)", at: .link, "others cannot link this node now")
+            node.ignore(
+                "cannot accept peer connections: \(reason)", at: .link, "other nodes cannot connect to this node")
         }
     }
 }

@@ -38,13 +38,13 @@ extension NodeService {
 
     private func carryOut(_ operation: SettingsOperation, on app: String, isTrial: Bool) async -> AppOutcome {
         guard let view = node.view else {
-            return .unavailable(await unreadiness() ?? "\(node.name) is a member of no cluster yet")
+            return .unavailable(await unreadiness() ?? "\(node.name) has not joined a cluster yet")
         }
         switch view.settings.apps.isEmpty ? await hindrance(to: Limits.vocabularyOfApps, in: view) : nil {
         case nil: break
         case .tooOld(let name): return .tooOld(name)
         case .silent(let name):
-            return .unavailable("\(name) does not answer, and has to be asked whether it can read what apps declare")
+            return .unavailable("cannot check whether \(name) supports app declarations, because it is not responding")
         }
         guard !isTrial else {
             do throws(SettingsRefusal) {

@@ -73,7 +73,7 @@ extension NodeService {
             let decided = await decide(
                 [Item(matter: Matter(position: 0, spec: root, shard: shard, workflow: workflow))]
             ).first
-        else { return .refused(.unavailable("the workflow was lost on its way: try again"), step: nil) }
+        else { return .refused(.unavailable("the workflow could not be routed to a node; try again"), step: nil) }
         switch decided.outcome {
         case .refused(let refusal): return .refused(refusal, step: nil)
         case .accepted(let task) where task.isRepeated && decided.ids.first != task.id: return .repeated(task.id)
@@ -96,7 +96,7 @@ extension NodeService {
         func settle(_ item: Item, _ outcome: SubmissionOutcome) {
             outcomes[item.position] = (settled(item, outcome), item.sent?.ids ?? [])
         }
-        var reason = "the home of the key is changing"
+        var reason = "the key is moving to another node"
         while !waiting.isEmpty {
             guard let view = node.view else {
                 reason = await unreadiness() ?? reason
@@ -150,8 +150,8 @@ extension NodeService {
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
             await sleep(Limits.keyPause)
         }
-        for item in waiting { settle(item, .refused(.unavailable("\(reason): try again"))) }
-        return outcomes.map { $0 ?? (.refused(.unavailable("the submission was lost on its way: try again")), []) }
+        for item in waiting { settle(item, .refused(.unavailable("\(reason); try again"))) }
+        return outcomes.map { $0 ?? (.refused(.unavailable("the task could not be routed to a node; try again")), []) }
     }
 
     /// Of what may have been accepted before nobody may say that nothing was.
@@ -223,21 +223,21 @@ extension NodeService {
             home: home.id, ids: items.flatMap { $0.sent?.ids ?? [] },
             isAgain: items.flatMap { Array(repeating: $0.isAgain, count: $0.count) }, specs: items.flatMap(\.specs))
         guard name == node.name || isAvailable(home, view) && node.peers[name] != nil else {
-            return .tryAgain("\(name), the home of the key, is not there")
+            return .tryAgain("\(name), which owns the key, is down")
         }
         let reply: KeyedReply
         switch await node.call(.keyed, request, at: name, within: Limits.keyReply) {
         case .success(let answer): reply = answer
         case .failure(let error):
-            let reason = "\(name), the home of the key, does not answer (\(error))"
+            let reason = "cannot reach \(name), which owns the key (\(error.sentence))"
             return error.mayHaveArrived ? .lost(reason) : .tryAgain(reason)
         }
         switch reply {
         case .decided(let decisions, let holders) where decisions.count == items.count:
             return .outcomes(zip(items, decisions).map { outcome(of: $1, about: $0.spec, name, holders, view) })
-        case .decided: return .lost("\(name), the home of the key, cannot tell what has become of it")
-        case .notHome, .moving: return .tryAgain("the key is moving to another home")
-        case .unavailable: return .tryAgain("\(name), the home of the key, may accept nothing at the moment")
+        case .decided: return .lost("\(name), which owns the key, could not confirm the submission")
+        case .notHome, .moving: return .tryAgain("the key is moving to another node")
+        case .unavailable: return .tryAgain("\(name), which owns the key, is not accepting tasks right now")
         case .full(let seconds): return .outcomes(items.map { _ in .refused(.full(retryAfter: Self.wait(seconds))) })
         case .keysFull(let seconds):
             return .outcomes(items.map { _ in .refused(.keysFull(name, retryAfter: Self.wait(seconds))) })

@@ -16,7 +16,7 @@ extension NodeService {
         if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
         request.taskTypes = known
         guard let visitor = await actors.desk.enter(request.worker) else {
-            return .unavailable("as many workers wait at this node as may: ask another one")
+            return .unavailable("too many workers are polling this node; use another node")
         }
         let answer = await lease(request, for: visitor)
         await actors.desk.leave(visitor)
@@ -85,7 +85,7 @@ extension NodeService {
         guard !outcomes.isEmpty else { return [] }
         var reports: [(place: Int, report: WorkerReport)] = []
         var verdicts = [LeaseVerdict](
-            repeating: .unavailable("the owner of the task cannot be asked now: send the same again"),
+            repeating: .unavailable("the task's owner is unreachable; resend the same request"),
             count: outcomes.count)
         for (place, entry) in outcomes.enumerated() {
             let outcome: AttemptOutcome
@@ -93,7 +93,7 @@ extension NodeService {
             case .completed(let result) where result.count > node.configuration.inlineResultBytes:
                 guard let detached = await keep(result, of: entry.lease.attempt) else {
                     verdicts[place] = .unavailable(
-                        "no node has room for a result of \(result.count) bytes: `apus status` says what takes it")
+                        "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")
                     continue
                 }
                 outcome = .completed(.detached(detached))
@@ -144,7 +144,7 @@ extension NodeService {
         let answers = await together(parts) { [self] part in
             let told = await node.call(
                 .finish, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1))
-            return node.value(of: told, at: .question, "outcomes of workers are told again")
+            return node.value(of: told, at: .question, "the worker's results will be resent")
         }
         for (part, answer) in zip(parts, answers) {
             for (index, (place, report)) in part.reports.enumerated() {
@@ -217,7 +217,7 @@ extension NodeService {
                 let told = await node.call(
                     .note, HolderNews(holder: holder, news: news), at: owner,
                     within: Limits.commitDeadline + .seconds(1))
-                if let answer = node.value(of: told, at: .question, "how far an attempt is comes later") {
+                if let answer = node.value(of: told, at: .question, "the progress update is delayed") {
                     return answer
                 }
             }
@@ -241,7 +241,9 @@ extension NodeService {
             }
             let visit = WorkerVisit(worker: worker, silence: UInt32(clamping: silence.milliseconds), held: ours)
             let answer = await node.call(.visit, visit, at: owner, within: Limits.visitPatience)
-            guard let grant = node.value(of: answer, at: .question, "the worker has to ask again") else { return nil }
+            guard let grant = node.value(of: answer, at: .question, "the worker must repeat its request") else {
+                return nil
+            }
             stopped += grant.stopped
         }
         return stopped

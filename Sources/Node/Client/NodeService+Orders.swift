@@ -13,7 +13,7 @@ extension NodeService {
         }
         let (answers, missing) = await callAll(.order, .dismiss(dead.id), within: .seconds(2))
         return answers.values.allSatisfy(\.self) && missing.isEmpty
-            ? .done : .unavailable("\(missing.map(\.rawValue).joined(separator: ", ")) did not hear of it")
+            ? .done : .unavailable("the command did not reach \(missing.map(\.rawValue).joined(separator: ", "))")
     }
 
     func log(from level: Logger.Level, for time: Duration?, at name: NodeName) async -> OrderOutcome {
@@ -28,7 +28,7 @@ extension NodeService {
         switch await node.call(.order, order, at: name, within: .seconds(2)) {
         case .success(true): return .done
         case .success(false): return .impossible
-        case .failure(let error): return .unavailable("\(name) does not answer (\(error.sentence))")
+        case .failure(let error): return .unavailable("cannot reach \(name) (\(error.sentence))")
         }
     }
 }

@@ -49,7 +49,7 @@ extension NodeService {
             }
             rest = rest.dropFirst(Limits.parentLookups)
         }
-        return parents.map { ($0, found[$0] ?? .unavailable("\($0) was not asked for")) }
+        return parents.map { ($0, found[$0] ?? .unavailable("task \($0) was not looked up")) }
     }
 
     /// Empty: it does not answer.
@@ -73,7 +73,7 @@ extension NodeService {
             ParentOutcome(task.status, result: task.anyResult, failure: task.failure).map { .ended($0) } ?? .open
         case .archived(let document):
             ArchivedTask(document)?.outcome.map { .ended($0) }
-                ?? .unavailable("what the registry has of \(id) is damaged")
+                ?? .unavailable("the record of task \(id) in Redis is corrupt")
         case .expired: .ended(ParentOutcome(end: .lost))
         case .unknown: .unknown
         case .unavailable(let reason): .unavailable(reason)
@@ -123,7 +123,7 @@ extension NodeService {
     func signalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
         await submitKeyed(signals).map { outcome in
             guard case .refused(.unconfirmed) = outcome else { return outcome }
-            return .refused(.unavailable("the node that decides about a signal does not answer: try again"))
+            return .refused(.unavailable("the node that owns the signal is not responding; try again"))
         }
     }
 
@@ -145,7 +145,7 @@ extension NodeService {
                 case .unknown, nil: unknown.append(index)
                 case .unavailable(let reason):
                     refusals[position] = .unavailable(
-                        "whether task \(parent), which it is to wait for, exists cannot be told now: \(reason)")
+                        "cannot verify that dependency \(parent) exists: \(reason)")
                 case .ended(let outcome) where outcome.end == .lost: unknown.append(index)
                 case .ended, .open: break
                 }

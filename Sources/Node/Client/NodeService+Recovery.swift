@@ -21,7 +21,7 @@ extension NodeService {
 
     func recover(givingUp: Bool) async -> RecoveryOutcome {
         // What is given up is known before: afterwards the view does not list it any more.
-        guard let report = await recovery() else { return .unavailable("\(node.name) knows of no cluster yet") }
+        guard let report = await recovery() else { return .unavailable("\(node.name) has not joined a cluster yet") }
         let result = await node.told { [node] done in node.views.forceView(givingUp: givingUp, done) }
         switch result {
         case .success(let view): return .forced(viewNumber: view.number, report)

@@ -69,7 +69,8 @@ extension NodeService {
             switch await fetch(id, Int(result.byteCount), from: holder) {
             case .here(let bytes) where CRC32C.of(bytes) == result.checksum: loaded = bytes
             case .here:
-                node.logger.error("a result is damaged", metadata: ["task": "\(id.task)", "at": "\(holder.name)"])
+                node.logger.error(
+                    "a stored result is corrupt", metadata: ["task": "\(id.task)", "at": "\(holder.name)"])
                 isDoubtful = true
             case .lost: isDoubtful = true
             case .away: if await node.loop.run({ !node.results.isGone(holder) }) { isAnybodyAway = true }
@@ -104,15 +105,15 @@ extension NodeService {
         }
         guard await hasRoom(Int(detached.byteCount)) else {
             return .unavailable(
-                "\(node.name) has no room for this large result: clients do not read what they have asked for")
+                "\(node.name) cannot buffer this large result until slow clients have read their responses; try again")
         }
         switch await load(ResultID(task: task.id, token: token), detached) {
         case .here(let bytes): task.result = bytes
         case .away:
             let holders = detached.holders.map(\.name.rawValue).joined(separator: ", ")
             return .unavailable(
-                "task \(task.id) has completed, but none of those answers who keep its result of \(detached.byteCount) bytes "
-                    + "(\(holders)): try again")
+                "task \(task.id) completed, but no node that stores its \(detached.byteCount)-byte result is reachable "
+                    + "(\(holders)); try again")
         case .lost: task.loseResult()
         }
         return .found(task)
@@ -213,8 +214,8 @@ extension TaskSnapshot {
         failure = TaskFailure(
             type: "result_lost",
             message:
-                "the task has completed, and its result of \(bytes) bytes is lost with the disks that kept it: submit it "
-                + "again if the result is needed", isRetryable: false)
+                "the task completed, but every disk that stored its \(bytes)-byte result was lost; submit the task "
+                + "again if you need the result", isRetryable: false)
     }
 }
 

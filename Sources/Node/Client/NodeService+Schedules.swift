@@ -26,7 +26,7 @@ extension NodeService {
         case .done(let settings):
             var zones: [String: TimeZoneRules] = [:]
             guard let made = settings.schedule(draft.name) else {
-                return .unconfirmed("\(draft.name) was made, and is gone again")
+                return .unconfirmed("schedule \(draft.name) was saved, but has since been deleted")
             }
             let report = report(made, zones: &zones)
             return isNew ? .made(report) : .changed(report)
@@ -57,14 +57,14 @@ extension NodeService {
         return wanted.map { schedule in
             var report = report(schedule, zones: &zones)
             guard let home = view.home(ofSchedule: schedule.name), isAvailable(home, view) else {
-                report.problem = "no copy of the ledger that decides about it is here"
+                report.problem = "the node that runs this schedule is down, and no replica is available"
                 return report
             }
             report.home = home.primary.name
             let statuses = answers[home.primary.name] ?? []
             guard let status = statuses.first(where: { $0.name == schedule.name && $0.version == schedule.version })
             else {
-                report.problem = "\(home.primary.name), its home, does not tell of it"
+                report.problem = "\(home.primary.name), which runs this schedule, has not reported its status"
                 return report
             }
             report.recent = status.recent
@@ -88,7 +88,7 @@ extension NodeService {
             }
         } catch {
             problem =
-                "\(node.name) cannot read it, and it does not fire there: \(error); upgrade the node, or set the schedule anew"
+                "\(node.name) cannot read this schedule and will not run it: \(error); upgrade the node or recreate the schedule"
         }
         return ScheduleReport(
             draft: ScheduleDraft(

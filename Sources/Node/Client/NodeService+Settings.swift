@@ -22,7 +22,7 @@ extension NodeService {
         return await isInForce(view)
             ? outcome
             : .unconfirmed(
-                "it was made, but it is not known yet whether all nodes go by it: a majority of the voters has not answered"
+                "the change was saved, but a majority of voters has not responded, so it may not be in effect on all nodes yet"
             )
     }
 
@@ -41,20 +41,20 @@ extension NodeService {
         var isRaised: Bool { (node.settings?.vocabulary ?? 0) >= Limits.vocabularyOfWaits }
         guard !isRaised else { return nil }
         guard let view = node.view else {
-            return .unavailable(await unreadiness() ?? "\(node.name) is a member of no cluster yet")
+            return .unavailable(await unreadiness() ?? "\(node.name) has not joined a cluster yet")
         }
         switch await hindrance(to: Limits.vocabularyOfWaits, in: view) {
         case nil: break
         case .tooOld(let name): return .olderMember(name)
         case .silent(let name):
-            return isRaised ? nil : .unavailable("\(name) does not answer, and has to be asked for its version")
+            return isRaised ? nil : .unavailable("cannot check the version of \(name), because it is not responding")
         }
         // A member can read the entries before it has the view: only nodes that join later have to be kept out.
         let outcome = await node.told { [node] done in node.views.change(.vocabulary(Limits.vocabularyOfWaits), done) }
         if case .done = outcome { return nil }
         // Many requests may be the first at once, and a node waits for few changes.
         if !isRaised { await sleep(Limits.changeInterval) }
-        return isRaised ? nil : .unavailable("the members have not agreed yet that all of them can read it: try again")
+        return isRaised ? nil : .unavailable("not all nodes have confirmed that they support this feature; try again")
     }
 
     /// Makes sure that every owner may write the entries of a workflow's retry.
@@ -64,10 +64,10 @@ extension NodeService {
         guard (settings?.vocabulary ?? 0) < Limits.vocabularyOfWaits else { return nil }
         switch await useNewWords() {
         case nil: if let view = node.view, await isInForce(view) { return nil }
-        case .olderMember(let name)?: return "\(name) runs a version that cannot retry workflows: upgrade it"
+        case .olderMember(let name)?: return "\(name) runs an older version that cannot retry workflows; upgrade it"
         case .some: break
         }
-        return "not all nodes have confirmed that they can retry workflows: try again"
+        return "not all nodes have confirmed that they can retry workflows; try again"
     }
 
     /// Waits until nobody goes by an earlier view.

@@ -18,7 +18,7 @@ extension NodeService {
                     guard hold.reason == .free, unserved.contains(hold.kind) else { return hold }
                     return WorkflowHold(
                         .unserved, task: hold.task, name: hold.name, taskType: hold.taskType, queue: hold.queue,
-                        text: "nobody serves its type \(hold.taskType) in the queue \(hold.queue)")
+                        text: "no worker for type \(hold.taskType) in queue \(hold.queue)")
                 }.worstFirst
         }
         return Dictionary(standings.map { ($0.id, $0) }, uniquingKeysWith: { first, _ in first })

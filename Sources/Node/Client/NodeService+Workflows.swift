@@ -62,23 +62,23 @@ extension NodeService {
         let ledgers = view?.ledgers.filter { $0.primary.name == owner } ?? []
         // A restored or adopted workflow is not in the ledger that its id names.
         guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
-            throw .unavailable("the workflow's ledger is changing owners: try again")
+            throw .unavailable("the workflow is moving to another node; try again")
         }
         let ids = await actors.queue.idsFor(ledger, count: more.steps.count)
         var request = ExtensionRequest(workflow: id, ids: ids, specs: more.specs(of: id, ids: ids))
         request.isLastPart = more.isLastPart
         switch await node.call(.extend, request, at: owner, within: .seconds(5)) {
         case .success(.done): return .accepted(ids)
-        case .success(.unknown): throw .unavailable("it is changing owners: try again")
+        case .success(.unknown): throw .unavailable("the workflow is moving to another node; try again")
         case .success(.over): return .over
         case .success(.taken): return .taken
         case .success(.tooLarge): return .tooLarge
         case .success(.full):
             return .refused(.full(retryAfter: await actors.queue.retryAfter(more.steps.map(\.spec))), step: nil)
         case .failure(let error) where error.mayHaveArrived:
-            throw .unconfirmed("\(owner), which owns it, did not answer in time: they may have been added")
+            throw .unconfirmed("the workflow's owner, \(owner), did not respond in time; the tasks may have been added")
         case .failure(let error):
-            throw .unavailable("\(owner), which owns it, cannot be asked (\(error.sentence)): nothing was added")
+            throw .unavailable("cannot reach the workflow's owner, \(owner) (\(error.sentence)); no tasks were added")
         }
     }
 
@@ -101,7 +101,8 @@ extension NodeService {
             let (ids, _, _) = try await ownersWord(on: workflow) { _, owner in
                 let question = GroupedStepsRequest(workflow: workflow, refs: Array(part))
                 let answer = await node.call(.groupedSteps, question, at: owner, within: .seconds(2))
-                return node.value(of: answer, at: .question, "the owner of a workflow is asked again") ?? nil
+                return node.value(of: answer, at: .question, "the request to the workflow's owner will be retried")
+                    ?? nil
             }
             for (ref, id) in zip(part, ids) { found[ref] = id }
         }
@@ -120,7 +121,8 @@ extension NodeService {
 
             let question = ParentPageRequest(task: task, cursor: cursor)
             let answer = await node.call(.pagedParents, question, at: owner, within: .seconds(2))
-            let told: ParentPage?? = node.value(of: answer, at: .question, "the owner of a workflow is asked again")
+            let told: ParentPage?? = node.value(
+                of: answer, at: .question, "the request to the workflow's owner will be retried")
             if case .some(nil) = told, workflow.status.isFinal { return .some(nil) }
             guard case .some(.some(let page)) = told else { return nil }
             return .some(page)
@@ -141,7 +143,7 @@ extension NodeService {
         guard task.spec.isWorkflow else { return [] }
         return node.value(
             of: await node.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .question,
-            "the owner of a workflow is asked again") ?? nil
+            "the request to the workflow's owner will be retried") ?? nil
     }
 }
 
@@ -184,20 +186,20 @@ extension NodeService {
                 throw HandlerError(
                     type: "workflow_full",
                     message:
-                        "the node that owns workflow \(workflow) cannot take \(missing.count) more tasks now",
+                        "the node that owns workflow \(workflow) has no capacity for \(MessageText.count(missing.count, "more task")) right now",
                     isRetryable: true)
             case .refused(let refusal, _): throw Self.unavailable("\(refusal)")
             case .unknownTaskTypes(let types, let nearest):
                 throw HandlerError(
                     type: "unknown_task_type",
                     message: "no node has a handler for \(types.joined(separator: ", "))"
-                        + (nearest.map { ", did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
+                        + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
             case .over: throw Self.over(workflow)
             case .tooLarge:
                 throw HandlerError(type: "added_tasks_refused", message: WorkflowDraft.sizeRule, isRetryable: false)
             }
         }
-        throw Self.unavailable("others add tasks to workflow \(workflow) all the time")
+        throw Self.unavailable("too many concurrent additions to workflow \(workflow)")
     }
 
     private func isMissing(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {
@@ -236,13 +238,14 @@ extension NodeService {
 
     private static func over(_ id: TaskID) -> HandlerError {
         HandlerError(
-            type: "workflow_over", message: "workflow \(id) fails, was cancelled or has ended: it takes no more tasks",
+            type: "workflow_over",
+            message: "cannot add tasks to workflow \(id), because it is failing, was cancelled or has finished",
             isRetryable: false)
     }
 
     private static func unavailable(_ reason: String) -> HandlerError {
         HandlerError(
-            type: "workflow_unavailable", message: "no tasks can be added to the workflow now: \(reason)",
+            type: "workflow_unavailable", message: "cannot add tasks to the workflow right now: \(reason)",
             isRetryable: true)
     }
 }

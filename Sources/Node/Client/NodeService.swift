@@ -59,7 +59,7 @@ final class NodeService: ClusterService {
         var (first, second) = (first[...], second[...])
         return isFirst.map { isFirst in
             (isFirst ? first.popFirst() : second.popFirst())
-                ?? .refused(.unavailable("the submission was lost on its way: try again"))
+                ?? .refused(.unavailable("the task could not be routed to a node; try again"))
         }
     }
 

@@ -10,13 +10,15 @@ extension Door: LinkKeyPolicy {
     package func key(toDial address: Address) -> ClusterKey? { keeper.key(toDial: address, at: scheduler.now) }
 
     package func refused(_ peer: Address?, _ reason: LinkRefusal) {
-        let (other, own) = (peer?.host ?? "somebody", keeper.ring?.description ?? "none")
+        let (other, own) = (peer?.host ?? "a peer", keeper.ring?.description ?? "none")
         switch reason {
-        case .plain: onRefusal?("\(other) connects without a cluster key, and this node has \(own)")
-        case .unknownKey(let id): onRefusal?("\(other) connects with the cluster key \(id), and this node has \(own)")
-        case .unproven(let cause): onRefusal?("\(other) connects with TLS, and proves no cluster key (\(cause))")
+        case .plain: onRefusal?("\(other) connected without a cluster key (this node's key: \(own))")
+        case .unknownKey(let id):
+            onRefusal?("\(other) connected with the unknown cluster key \(id) (this node's key: \(own))")
+        case .unproven(let cause):
+            onRefusal?("\(other) connected over TLS, but did not authenticate with a cluster key (\(cause))")
         case .handshakeFailed(let id, let cause):
-            onRefusal?("\(other) does not take the cluster key \(id) (\(cause))")
+            onRefusal?("\(other) rejected cluster key \(id) (\(cause))")
             fallthrough
         // A process that ends does so, too. The links tell of it.
         case .closedInHandshake:

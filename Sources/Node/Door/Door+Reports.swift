@@ -54,9 +54,9 @@ extension NodeContext {
     var openAPINotice: String? {
         guard let address = openAPIAddress, !configuration.isOpen else { return nil }
         return
-            "the HTTP API is open to everybody who reaches \(address), because tokens are not required: create tokens "
-            + "with `apus token add`, then run `apus token require`. `open = yes` declares the network trusted and "
-            + "disables this warning"
+            "the HTTP API at \(address) is unauthenticated, so anyone who can reach it has full access; create tokens "
+            + "with `apus tokens create` and run `apus tokens require`, or set `trusted-network = yes` to "
+            + "silence this warning"
     }
 
     /// That the peer port is open, unless somebody has said that the network is trusted. It is no concern: clusters that ran before there were keys
@@ -65,25 +65,28 @@ extension NodeContext {
         guard isOpenToOthers, !configuration.isOpen else { return nil }
         let cure =
             door.keeper.ring == nil
-            ? "there is no cluster key. Make one for all nodes (`apus key new > cluster-key`), start each with "
-                + "--cluster-key cluster-key, then say `apus key require`"
-            : "the cluster key is not required yet. Say `apus key require` when all nodes have it"
+            ? "create a cluster key (`apus key new > cluster-key`), start every node with "
+                + "--cluster-key cluster-key and run `apus key require`"
+            : "run `apus key require` once all nodes have the cluster key"
         return
-            "open to everybody who reaches \(profile.peer): \(cure). `open = yes` says that this network is trusted, "
-            + "and ends this message"
+            "the peer port \(profile.peer) is unauthenticated, so anyone who can reach it can join the cluster; \(cure), "
+            + "or set `trusted-network = yes` to silence this warning"
     }
 
     func complaint(of mismatch: Doorkeeper.Mismatch) -> String {
         func words(_ ids: [KeyID]) -> String {
-            ids.isEmpty ? "no cluster key" : "the cluster key " + ids.map(\.description).joined(separator: " and ")
+            ids.isEmpty
+                ? "no cluster key"
+                : (ids.count == 1 ? "cluster key " : "cluster keys ")
+                    + ids.map(\.description).joined(separator: " and ")
         }
         let own = door.keeper.ring?.ids ?? []
         let cure =
             view == nil && mismatch.keys.isEmpty
-            ? "to join a cluster that has none yet, start this node with --open yes"
-            : "give all nodes of a cluster the same file (--cluster-key)"
+            ? "to join a cluster that has no key yet, start this node with --trusted-network yes"
+            : "give all nodes the same key file (--cluster-key)"
         return
-            "\(mismatch.address) has \(words(mismatch.keys)), and \(name) has \(words(own)), so they do not hear each other: "
+            "\(mismatch.address) has \(words(mismatch.keys)), but \(name) has \(words(own)), so they cannot communicate; "
             + cure
     }
 
@@ -91,13 +94,13 @@ extension NodeContext {
         let keeper = door.keeper
         var complaints = keeper.mismatches(at: now).map { complaint(of: $0) }
         if let problem = door.fileProblem {
-            complaints.append("\(name) goes on with the cluster keys that it had, since their file \(problem)")
+            complaints.append("\(name) is still using its previous cluster keys, because the key file \(problem)")
         }
         if let old = keeper.removed.first {
             let lacking = otherMembers.filter { keeper.lacksKeys($0.address, at: now) }.map(\.name.rawValue)
             complaints.append(
-                "\(name) keeps the removed cluster key \(old.key.id) for \(Doorkeeper.lingering.components.seconds) s, since "
-                    + "its new one is not at \(lacking.joined(separator: ", ")): give all nodes the same file (--cluster-key)"
+                "\(name) still accepts the removed cluster key \(old.key.id) for up to \(Doorkeeper.lingering.components.seconds)s, because "
+                    + "the new key is missing on \(lacking.joined(separator: ", ")); give all nodes the same key file (--cluster-key)"
             )
         }
         return complaints

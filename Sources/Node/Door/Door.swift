@@ -20,10 +20,10 @@ package final class Door: @unchecked Sendable {
 
         package var description: String {
             switch self {
-            case .noCipher: "a cluster key takes AES-256-SIV, which the OpenSSL of this machine does not offer"
+            case .noCipher: "cluster keys require AES-256-SIV, which the installed OpenSSL does not provide"
             case .noKey:
-                "its cluster lets in only nodes with the cluster key: start it with --cluster-key FILE. If the key is lost, stop "
-                    + "all nodes and start them with a new one. If `apus key relax` was said meanwhile, --open yes starts it"
+                "the cluster requires a cluster key; start this node with --cluster-key FILE. If the key is lost, stop all nodes "
+                    + "and restart them with a new key. If `apus key relax` was run while this node was down, start it with --trusted-network yes"
             }
         }
     }
@@ -63,7 +63,7 @@ extension NodeCore {
         case .success(let ring):
             door.fileProblem = nil
             guard ring != door.keeper.ring else { return }
-            context.logger.notice("the cluster keys have changed", metadata: ["keys": "\(ring)"])
+            context.logger.notice("cluster keys reloaded", metadata: ["keys": "\(ring)"])
             door.keeper.replace(ring, at: context.now)
             context.lookAtDoor()
         }

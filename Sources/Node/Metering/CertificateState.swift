@@ -17,22 +17,23 @@ public struct CertificateState: Sendable {
     public var ends: Timestamp { chain.reduce(chain[0].ends) { min($0, $1.ends) } }
 
     func complaints(of node: NodeName, at now: Timestamp) -> [String] {
-        let renew = "put a new one into the files of --http-certificate and --http-certificate-key"
+        let renew = "replace the files given by --http-certificate and --http-certificate-key"
         let dates = chain.enumerated().map { index, certificate -> String? in
             let (begins, ends) = (certificate.begins, certificate.ends)
             let name =
-                "the \(index == 0 ? "certificate" : "intermediate certificate \(certificate.subject)") of \(node)"
-            if now >= ends { return "\(name) has ended at \(ends.rfc3339), and clients refuse it: \(renew)" }
+                "the \(index == 0 ? "TLS certificate" : "intermediate certificate \(certificate.subject)") of \(node)"
+            if now >= ends { return "\(name) expired at \(ends.rfc3339), so clients reject it; \(renew)" }
             if now < begins {
-                return "\(name) begins at \(begins.rfc3339), and clients refuse it until then: is the clock right?"
+                return "\(name) is not valid until \(begins.rfc3339), so clients reject it; check the system clock"
             }
             // An intermediate certificate that outlasts the node's own is replaced along with it.
             guard index == 0 || ends < chain[0].ends else { return nil }
             // Programs that renew do it when a third is left, also of certificates that last for a day.
             let warning = index == 0 ? min(Limits.certificateWarning, (ends - begins) / 4) : Limits.certificateWarning
-            return ends - now <= warning ? "\(name) ends at \(ends.rfc3339): \(renew)" : nil
+            return ends - now <= warning ? "\(name) expires at \(ends.rfc3339); \(renew)" : nil
         }
-        return (dates + [refusal.map { "\(node) goes on with the certificate that it had: \($0)" }]).compactMap(\.self)
+        return (dates + [refusal.map { "\(node) is still using its previous TLS certificate: \($0)" }]).compactMap(
+            \.self)
     }
 }
 

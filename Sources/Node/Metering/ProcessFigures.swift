@@ -7,12 +7,12 @@ enum ProcessFigures {
     static var metrics: [Metric] {
         [
             Metric(
-                "process_cpu_seconds_total", .counter, "Time that the process has worked.",
+                "process_cpu_seconds_total", .counter, "Total user and system CPU time of the process.",
                 [Metric.Series([], .number(seconds(CLOCK_PROCESS_CPUTIME_ID)))]),
-            .gauge("process_resident_memory_bytes", "Memory of the process.", residentBytes),
-            .gauge("process_open_fds", "Files and connections that are open.", openFiles),
-            .gauge("process_max_fds", "How many may be.", fileLimit),
-            .gauge("process_start_time_seconds", "When the process began, since 1970.", start),
+            .gauge("process_resident_memory_bytes", "Resident memory of the process.", residentBytes),
+            .gauge("process_open_fds", "Open file descriptors.", openFiles),
+            .gauge("process_max_fds", "Maximum number of open file descriptors.", fileLimit),
+            .gauge("process_start_time_seconds", "Unix time when the process started.", start),
         ]
     }
 

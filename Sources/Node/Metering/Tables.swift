@@ -26,21 +26,22 @@ extension OwnedQueue {
             node.colleagues.desk.onLoop { $0.figureOfTypes },
             TableFigure(
                 "queue_settings", entries: settings.queues.count, limit: Limits.configuredQueues,
-                cure: "take back those of queues that are not in use (PATCH /api/queues/NAME)"),
+                cure: "reset the settings of unused queues (PATCH /api/queues/NAME)"),
             TableFigure(
-                "apps", entries: settings.apps.count, limit: Limits.apps, cure: "DELETE /api/apps/NAME removes one"),
+                "apps", entries: settings.apps.count, limit: Limits.apps,
+                cure: "delete unused apps (DELETE /api/apps/NAME)"),
             TableFigure(
                 "schedules", entries: settings.schedules.count, limit: Limits.schedules,
-                cure: "DELETE /api/schedules/NAME removes one"),
+                cure: "delete unused schedules (DELETE /api/schedules/NAME)"),
             TableFigure(
                 "subscriptions", entries: settings.subscriptions.count, limit: Limits.subscriptions,
-                cure: "DELETE /api/subscriptions/NAME removes one"),
+                cure: "delete unused subscriptions (DELETE /api/subscriptions/NAME)"),
             TableFigure(
                 "tokens", entries: settings.tokens.count { !$0.hasExpired(at: node.timestamp) }, limit: Limits.tokens,
-                cure: "`apus token revoke NAME` removes one"),
+                cure: "delete unused tokens (`apus tokens delete NAME`)"),
             TableFigure(
                 "task_type_settings", entries: settings.types.count, limit: Limits.configuredTypes,
-                cure: "take back those of types that are not in use (PATCH /api/task-types/NAME)"),
+                cure: "reset the settings of unused task types (PATCH /api/task-types/NAME)"),
         ]
     }
 

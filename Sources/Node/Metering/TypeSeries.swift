@@ -30,9 +30,9 @@ struct TypeSeries: Sendable {
             }
         }
         return [
-            Metric("apus_type_attempts_ended_total", .counter, "Attempts that have ended, by type.", attempts),
+            Metric("apus_type_attempts_ended_total", .counter, "Finished attempts, by task type and result.", attempts),
             Metric(
-                "apus_type_run_seconds", .histogram, "Attempts that have completed or failed, by type.",
+                "apus_type_run_seconds", .histogram, "Run time of completed and failed attempts, by task type.",
                 types.map { Metric.Series([.init("task_type", $0.key)], .histogram($0.value.runs)) }),
         ]
     }

@@ -45,7 +45,7 @@ extension Call {
     }
 }
 
-private let unread = "a node is missing from an answer about the past"
+private let unread = "a history query omits one node"
 
 struct Hiding: Sendable {
     var runs: HiddenRuns

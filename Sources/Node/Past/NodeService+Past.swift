@@ -51,7 +51,7 @@ extension NodeService {
                     guard await node.canAsk(name) else { return nil }
                     let answer = await node.call(call, request, at: name, within: Limits.pastPatience)
                     let reply = node.value(
-                        of: answer, at: .question, "\(name) is missing from an answer about the past")
+                        of: answer, at: .question, "a history query omits \(name)")
                     return reply.map { (name, $0) }
                 }
             }

@@ -167,19 +167,20 @@ final class PastKeeper: @unchecked Sendable {
         let written = whole ?? row
         row = PastRow(at: PastStep.minute.begin(of: node.timestamp))
         guard whole != nil || !written.figures.isEmpty else { return }
-        change(in: .history, "a minute is missing from the history") { [self] in
+        change(in: .history, "one minute of metrics is missing from the history") { [self] in
             try history.withLock { try $0.write(written) }
         }
     }
 
     func mark(_ marks: [PastMark]) {
-        change(in: .history, "a deploy or a takeover is not marked in the history") { [self] in
+        change(in: .history, "a deploy or failover is missing from the history") { [self] in
             try history.withLock { try $0.mark(marks) }
         }
     }
 
     /// All ledgers of one node that come here by one view are one takeover.
     func tookOver(from former: NodeName, in view: UInt64) {
+        // The text is part of the stored key, by which the marks of different nodes and releases are merged.
         let text = "\(node.name) took over tasks of \(former)"
         mark([PastMark(.takeover, key: "\(view) \(text)", text: text, at: node.timestamp)])
     }
@@ -211,7 +212,7 @@ final class PastKeeper: @unchecked Sendable {
     }
 
     private func write(_ batch: RegisterBatch) {
-        change(in: .writing, "tasks are missing from the register") { [self] in
+        change(in: .writing, "some tasks are missing from the task archive") { [self] in
             try writer.withLock { try $0.write(batch) }
         }
     }
@@ -233,7 +234,7 @@ final class PastKeeper: @unchecked Sendable {
     ) {
         guard !isStopped else { return done(nil) }
         guard waiting[lane.rawValue] < limit else {
-            node.ignore("too much waits for the files of the past at \(node.name)", at: .past, effect)
+            node.ignore("too many history and archive operations are queued on \(node.name)", at: .past, effect)
             return done(nil)
         }
         waiting[lane.rawValue] += 1

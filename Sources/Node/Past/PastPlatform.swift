@@ -70,7 +70,7 @@ private struct DiskFolder: PastFolder {
             mkdir(path, 0o700)
             found = try opened()
         }
-        guard let file = found else { throw SystemError(operation: "make the folder \(path)", code: ENOENT) }
+        guard let file = found else { throw SystemError(operation: "create the directory \(path)", code: ENOENT) }
         defer { close(file) }
         var written = 0
         while written < bytes.count {

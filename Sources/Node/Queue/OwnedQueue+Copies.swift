@@ -17,13 +17,13 @@ extension OwnedQueue {
     var replicaShortage: String? {
         guard hasMinimumCopies(owner.home) else {
             return
-                "\(node.name) can store tasks on \(owner.holders().count) of the \(node.configuration.minCopies) nodes that "
-                + "--min-copies requires: start more nodes"
+                "\(node.name) can store tasks on only \(owner.holders().count) of the \(node.configuration.minCopies) nodes that "
+                + "--min-replicas requires; start more nodes"
         }
-        return awaitsFirstReplicas ? "\(node.name) has just started, and is waiting for replicas of its ledger" : nil
+        return awaitsFirstReplicas ? "\(node.name) has just started and is waiting for its replicas" : nil
     }
 
-    var whyNotAccepting: String { unreadiness ?? replicaShortage ?? "the cluster is changing: try again" }
+    var whyNotAccepting: String { unreadiness ?? replicaShortage ?? "cluster membership is changing; try again" }
 
     /// This node is leaving, and another one that stays can take its submissions.
     var isHandingOver: Bool {

@@ -110,11 +110,11 @@ extension OwnedQueue {
         released = released.filter { $0.value == view }
         released[name] = view
         node.logger.warning(
-            "a backup is to be replaced",
+            "replacing a replica that is not keeping up",
             metadata: [
                 "ledger": "\(ledger)", "backup": "\(name)", "view": "\(view)",
                 "reason":
-                    "\(replicaErrors[name]?.sentence ?? "it does not answer: it has too much to do, or its disk is slow")",
+                    "\(replicaErrors[name]?.sentence ?? "no response; the node may be overloaded or have a slow disk")",
             ])
     }
 
@@ -124,7 +124,7 @@ extension OwnedQueue {
         guard !reason.contains(Switchboard.membersOnly) else { return }
         if refusals.value(of: name, at: node.now) == nil {
             node.logger.error(
-                "a replica refuses entries",
+                "a replica rejected replicated entries",
                 metadata: ["ledger": "\(ledger)", "replica": "\(name)", "reason": "\(reason)"])
         }
         refusals.set(name, to: (ledger, reason), at: node.now)
@@ -134,7 +134,7 @@ extension OwnedQueue {
     var complaints: [String] {
         refusals.all(at: node.now).sorted { $0.key < $1.key }.map {
             name, refusal in
-            "\(name) takes no copy of ledger \(refusal.ledger) of \(node.name) (\(refusal.reason)): upgrade the older of the two"
+            "\(name) refuses to replicate tasks from \(node.name) (ledger \(refusal.ledger): \(refusal.reason)); upgrade the older node"
         }
     }
 
@@ -184,7 +184,10 @@ extension OwnedQueue {
 
     func askHolds(_ attempts: [AttemptID], of holder: NodeID) {
         node.call(.holds, attempts, at: holder, within: .seconds(1)) { [self] result in
-            guard let answer = node.value(of: result, at: .question, "what \(holder.name) has is asked again") else {
+            guard
+                let answer = node.value(
+                    of: result, at: .question, "the check of the tasks running on \(holder.name) will be retried")
+            else {
                 return
             }
             onLoop { queue in

@@ -45,7 +45,7 @@ extension OwnedQueue {
 
     func ship(_ shipment: KeyShipment) {
         node.logger.debug(
-            "keys move",
+            "moving idempotency keys to another node",
             metadata: [
                 "from": "\(shipment.from)", "to": "\(shipment.to)", "keys": "\(shipment.bindings.count)",
                 "view": "\(shipment.view)",
@@ -54,7 +54,7 @@ extension OwnedQueue {
             return shipped(shipment, false)
         }
         node.call(.ship, shipment, at: home, within: .seconds(2)) { [self] result in
-            let isBound = node.value(of: result, at: .keys, "idempotency keys move to \(home.name) later")
+            let isBound = node.value(of: result, at: .keys, "moving idempotency keys to \(home.name) will be retried")
             onLoop { $0.shipped(shipment, isBound ?? false) }
         }
     }

@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusPrimitives
 import ApusSchedules
+import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire
@@ -26,7 +27,7 @@ extension OwnedQueue {
         var zones: [String: TimeZoneRules] = [:]
         timetable.install(plans, at: node.timestamp) { plan throws(ScheduleError) in
             guard let schedule = view.settings.schedule(plan.name), let home = view.home(ofSchedule: plan.name) else {
-                throw ScheduleError("it is not there")
+                throw ScheduleError("the schedule does not exist")
             }
             return (
                 try ScheduleTiming(schedule, zones: &zones),
@@ -62,10 +63,10 @@ extension OwnedQueue {
     private func tellMissed() {
         for missed in timetable.takeMissed() {
             node.logger.warning(
-                "a schedule has missed firings",
+                "a schedule missed runs",
                 metadata: [
                     "schedule": "\(missed.name)", "times": "\(missed.times.map(\.rfc3339).joined(separator: ", "))",
-                    "reason": "\(missed.reason ?? "no node could decide about them")",
+                    "reason": "\(missed.reason ?? "no node was available to start them")",
                 ])
         }
     }
@@ -74,25 +75,26 @@ extension OwnedQueue {
     var scheduleComplaints: [String] {
         let late = timetable.late
         guard let first = late.first, let time = first.times.last else { return [] }
-        let others = late.count == 1 ? "" : ", and \(late.count - 1) more schedules missed theirs"
+        let others =
+            late.count == 1 ? "" : " (\(MessageText.count(late.count - 1, "other schedule")) also missed a run)"
         return [
-            "the schedule \(first.name) has not fired at \(time.rfc3339), since "
-                + "\(first.reason ?? "no node could decide about it then")\(others): submit its task yourself if it is needed; "
-                + "with \"catch_up\": \"one\" a schedule makes up for it"
+            "schedule \(first.name) missed its run at \(time.rfc3339), because "
+                + "\(first.reason ?? "no node was available to start it")\(others); submit the task manually if you need it, "
+                + "and set \"catch_up\": \"one\" to make up missed runs automatically"
         ]
     }
 
     /// Returns what is in the way; nil: it is decided.
     private func fire(_ due: Timetable.Due) -> String? {
         guard let view, let schedule = view.settings.schedule(due.name), let home = view.home(ofSchedule: due.name)
-        else { return "it is not known any more" }
+        else { return "the schedule no longer exists" }
         guard !isDraining else { return "\(node.name) is draining" }
-        guard !owner.isPaused else { return "\(node.name) may accept nothing, since it hears of no majority" }
+        guard !owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
         guard !node.ledgers.isFull else { return "the disk of \(node.name) is full" }
         guard !node.ledgers.isCongested else { return "the disk of \(node.name) is too slow" }
         var spec: TaskSpec
         do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
-            return "its task cannot be read: \(error)"
+            return "the schedule's task cannot be decoded: \(error)"
         }
         view.settings.queue(spec.queue).fill(schedule.inherited, of: &spec)
         let jitter = DueFirings.jitter(
@@ -105,7 +107,7 @@ extension OwnedQueue {
         spec.idempotency?.window = node.configuration.firingMemory
         guard let id = owner.makeIDs(for: home.id, count: 1, microseconds: node.scheduler.microsecondsSince1970).first
         else {
-            return "no id could be made"
+            return "a task ID could not be generated"
         }
         let number = commits.newRequest()
         do throws(KeyedRefusal) {
@@ -119,14 +121,14 @@ extension OwnedQueue {
                     self.timetable.happened(PastFiring(time: due.time, outcome: outcome), to: due)
                 }
                 return nil
-            case .queueFull: return "the queue \(spec.queue) is full"
+            case .queueFull: return "queue \(spec.queue) is full"
             }
         } catch {
             switch error {
-            case .notHome: return "\(node.name) is not its home any more, or not yet"
-            case .moving: return "it is moving to another home"
-            case .full: return "\(node.name) has no room for more tasks"
-            case .keysFull: return "\(node.name) has no room for more idempotency keys"
+            case .notHome: return "\(node.name) does not currently own the schedule"
+            case .moving: return "the schedule is moving to another node"
+            case .full: return "\(node.name) has no capacity for more tasks"
+            case .keysFull: return "\(node.name) has no capacity for more idempotency keys"
             }
         }
     }

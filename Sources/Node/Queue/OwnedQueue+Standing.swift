@@ -21,8 +21,10 @@ extension OwnedQueue {
 
     /// Why this node takes no submissions; nil: it does.
     var unreadiness: String? {
-        if isDraining { return "\(node.name) is draining: it takes no new work, the other nodes do" }
-        return ignorance ?? (owner.ownedLedgers.isEmpty ? "\(node.name) has no ledger yet: \(nextLedger)" : nil)
+        if isDraining { return "\(node.name) is draining and accepts no new tasks; use another node" }
+        return ignorance
+            ?? (owner.ownedLedgers.isEmpty
+                ? "\(node.name) cannot accept tasks until it has a ledger (task partition); \(nextLedger)" : nil)
     }
 
     /// Where it comes from.
@@ -30,14 +32,14 @@ extension OwnedQueue {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         if let id = heirs.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
             return
-                "it goes on with that of \(ledger.founder.name), which has gone, as soon as \(ledger.primary.name) has sent it a copy"
+                "it will take over the ledger of former member \(ledger.founder.name) once \(ledger.primary.name) has replicated it"
         }
         guard let view, view.ledgers.count >= Limits.ledgers, view.member(node.identity) != nil else {
-            return "the next view gives it one"
+            return "the cluster will assign one shortly"
         }
         return
-            "there are \(view.ledgers.count), and a cluster takes no more. Those of nodes that have gone end with their dead "
-            + "letters and delayed tasks: purge or cancel what is not needed, or start a node again whose data folder is left"
+            "the cluster is at its limit of \(view.ledgers.count) ledgers. The ledger of a removed node is kept while it holds dead "
+            + "letters or delayed tasks, so purge or cancel those you do not need, or restart a removed node with its data directory"
     }
 
     /// Why "there is no such task" would mean nothing if this node said it; nil: it would.
@@ -46,34 +48,34 @@ extension OwnedQueue {
     var ignorance: String? {
         guard let voters else {
             let obstacle = node.colleagues.registry.onLoop { $0.obstacle }
-            return "\(node.name) is not a member of a cluster yet: it looks for one at its seeds and in the registry"
+            return "\(node.name) has not joined a cluster yet and is looking for one through its seeds or Redis"
                 + (obstacle.map { "; \($0)" } ?? "")
         }
         if mayVouch { return nil }
         if voters.there.count < voters.needed { return waiting(for: voters) }
         return isConfirmed
-            ? "\(node.name) was paused, or a majority of the voters has not answered it for "
-                + "\(Limits.fence.components.seconds) s: it starts nothing until they do, and goes on by itself then"
-            : "\(node.name) waits until a majority of the voters has confirmed its view, and the view lists this process: "
-                + "it goes on by itself then"
+            ? "\(node.name) was paused or has not reached a quorum for "
+                + "\(Limits.fence.components.seconds)s; it resumes starting tasks once a majority of voters responds"
+            : "\(node.name) is waiting for a majority of voters to confirm its membership; "
+                + "it then starts automatically"
     }
 
     private func waiting(for voters: Voters) -> String {
-        let there = voters.there.isEmpty ? "none is" : "only \(named(voters.there)) is"
+        let there = voters.there.isEmpty ? "none" : named(voters.there)
         var text =
-            "\(node.name) waits for a majority of the voters: of \(named(voters.there + voters.missing + voters.replaced)) "
-            + "\(there) here\(voters.replaced.isEmpty ? "" : " with the disk that voted"), and \(voters.needed) are needed. "
+            "\(node.name) has no quorum: it needs \(voters.needed) of the voters \(named(voters.there + voters.missing + voters.replaced)) "
+            + "(available: \(there)). "
         if !voters.replaced.isEmpty {
             text +=
-                "Running with a different or empty data directory, and so without a vote: \(named(voters.replaced)). "
+                "These nodes cannot vote, because they run with a different or empty data directory: \(named(voters.replaced)). "
         }
         guard voters.there.count + voters.missing.count >= voters.needed else {
             return text
-                + "The cluster cannot recover by itself: restart these nodes with their original data directories, "
-                + "or run `apus recover` to see what continuing without them costs"
+                + "The cluster cannot recover by itself; restart these nodes with their original data directories, "
+                + "or run `apus recover` to see what would be lost without them"
         }
-        return text + "It goes on by itself when \(named(voters.missing)) come back, and what was "
-            + "accepted waits with it; if they never will, `apus recover` tells what going on without them costs"
+        return text + "Accepted tasks are kept, and the cluster resumes when enough voters are back; restart "
+            + "\(named(voters.missing)), or run `apus recover` to see what would be lost without them"
     }
 
     private func named(_ names: [NodeName]) -> String { names.sorted().map(\.rawValue).joined(separator: ", ") }

@@ -31,7 +31,9 @@ extension OwnedQueue {
                     }
                 }
             }
-            node.logger.warning("a workflow goes on though its task has ended", metadata: ["workflow": "\(inner.id)"])
+            node.logger.warning(
+                "a nested workflow is still running after its parent task finished",
+                metadata: ["workflow": "\(inner.id)"])
         }
     }
 

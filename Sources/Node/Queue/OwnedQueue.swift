@@ -228,7 +228,7 @@ actor OwnedQueue {
         for takeover in made {
             guard let from = previous?.ledger(takeover.ledger)?.primary.name, from != node.name else { continue }
             node.logger.warning(
-                "took over",
+                "failover: took over tasks from another node",
                 metadata: [
                     "ledger": "\(takeover.ledger)", "term": "\(takeover.term)", "from": "\(from)",
                     "open": "\(takeover.recovered)",

@@ -98,10 +98,10 @@ final class Founding: @unchecked Sendable {
         guard let awaited, !isAwaitedTold, node.now - began > .seconds(10) else { return }
         isAwaitedTold = true
         node.logger.warning(
-            "the registry names a cluster that nobody answers for",
+            "Redis lists an existing cluster, but none of its nodes responds",
             metadata: [
                 "cluster": "\(awaited)",
-                "advice": "start its members; or remove its keys from the registry, and start this node again",
+                "advice": "start that cluster's nodes, or delete its keys from Redis and restart this node",
             ])
     }
 }

@@ -102,7 +102,7 @@ final class OutcomeWriter: @unchecked Sendable {
         case .here(let result): write(record, .inline(result), cluster)
         case .lost:
             node.logger.error(
-                "a result is lost with the disks that kept it", metadata: ["task": "\(record.id)"])
+                "a result is lost, because every disk that stored it is gone", metadata: ["task": "\(record.id)"])
             write(record, nil, cluster)
         case .away:
             underWay -= 1

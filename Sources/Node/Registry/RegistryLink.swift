@@ -40,17 +40,17 @@ actor RegistryLink {
 
     /// What keeps a node without a cluster from finding one by the registry; nil: nothing is known.
     var obstacle: String? {
-        problem.map { "the registry is of no help (\($0))" }
+        problem.map { "Redis is unavailable (\($0))" }
             ?? (founding.isAwaitedTold
-                ? "the registry names a cluster of which no member answers: start its members" : nil)
+                ? "Redis lists an existing cluster, but none of its nodes responds, so start them" : nil)
             ?? (node.registry.storesResults ? nil : node.seedObstacle)
     }
 
     /// What is wrong with a registry that is there; see also `Registry.caution`.
     var caution: String? {
         otherCluster.map {
-            "the registry belongs to another cluster with this one's name (\($0)): new nodes join that one, and not this one; "
-                + "stop its nodes, then remove the key apus:\(node.configuration.cluster):uuid from Redis"
+            "Redis is registered to a different cluster with the same name (\($0)), so new nodes join that cluster; "
+                + "stop its nodes, then delete the Redis key apus:\(node.configuration.cluster):uuid"
         } ?? node.registry.caution
     }
 
@@ -76,19 +76,19 @@ actor RegistryLink {
             founding.registryConnected()
             outage = nil
             refusals = [:]
-            node.logger.info("registry connected", metadata: ["fresh": "\(isFresh)"])
+            node.logger.info("connected to Redis", metadata: ["fresh": "\(isFresh)"])
             if let cluster { confirm(cluster) } else { askForCluster() }
             register()
             if isFresh { node.colleagues.queue.onLoop { $0.rewriteOutcomes() } }
             outcomes.write()
         case .emptied:
-            node.logger.warning("the registry was emptied: writing again what is held here")
+            node.logger.warning("Redis lost its data; rewriting the results that this node still holds")
             if let cluster { confirm(cluster) }
             register()
             node.colleagues.queue.onLoop { $0.rewriteOutcomes() }
         case .disconnected(let error):
             outage = "\(error)"
-            node.logger.warning("registry disconnected", metadata: ["reason": "\(error)"])
+            node.logger.warning("disconnected from Redis", metadata: ["reason": "\(error)"])
         }
     }
 
@@ -96,7 +96,7 @@ actor RegistryLink {
 
     private func askForCluster() {
         node.registry.clusterID { [node] result in
-            let cluster = node.value(of: result, at: .registry, "the cluster is looked for at the seeds alone") ?? nil
+            let cluster = node.value(of: result, at: .registry, "cluster discovery uses only the seeds") ?? nil
             node.colleagues.membership.onLoop { $0.registryNames(cluster) }
         }
     }
@@ -146,7 +146,7 @@ actor RegistryLink {
         switch result {
         case .success(let listing):
             if let error = listing.obstacle {
-                node.ignore("\(error)", at: .registry, "names of nodes that are gone pile up in the registry")
+                node.ignore("\(error)", at: .registry, "entries of removed nodes accumulate in Redis")
             }
             if let other = listing.members.first(where: { $0.name != node.name && $0.cluster != nil }) {
                 founding.heard(of: other.cluster)
@@ -154,7 +154,7 @@ actor RegistryLink {
             let seeds = listing.members.filter { $0.name != node.name }.map(\.gossip)
             if !seeds.isEmpty { node.colleagues.membership.onLoop { $0.handle(.join(seeds: seeds)) } }
         case .failure(let error):
-            node.ignore("\(error)", at: .registry, "other nodes are looked for again in a moment", isComplaint: false)
+            node.ignore("\(error)", at: .registry, "node discovery will be retried", isComplaint: false)
         }
     }
 
@@ -179,13 +179,13 @@ actor RegistryLink {
                 link.otherCluster = other == cluster ? nil : other
                 if other != cluster, isNews {
                     link.node.logger.error(
-                        "the registry belongs to another cluster of the same name",
+                        "Redis is registered to a different cluster with the same name",
                         metadata: ["ours": "\(cluster)", "theirs": "\(other)"])
                     let isAlone = link.node.view?.members.count == 1
                     if isAlone, cluster == link.founding.candidate {
                         link.node.colleagues.node.stopBecause(
-                            "it has founded a cluster beside another one of the same name (\(other)); remove its data folder, "
-                                + "and it will join that one")
+                            "this node bootstrapped a new cluster, but one with the same name already exists (\(other)); delete this node's "
+                                + "data directory and restart it to join the existing cluster")
                     }
                 }
             }
@@ -197,7 +197,7 @@ actor RegistryLink {
     /// The document of a task that no ledger holds any more.
     func read(_ id: TaskID) async -> Result<[UInt8]?, RegistryError> {
         guard node.registry.storesResults else { return .success(nil) }
-        guard node.registry.isConnected else { return .failure(.unavailable("the registry is not connected")) }
+        guard node.registry.isConnected else { return .failure(.unavailable("not connected to Redis")) }
         return await withCheckedContinuation { continuation in
             node.registry.readResult(id) { continuation.resume(returning: $0) }
         }
@@ -211,9 +211,9 @@ extension RegistryLink {
 
         var effect: String {
             switch self {
-            case .member: "new nodes do not find this one by the registry"
-            case .cluster: "new nodes may not find the cluster by the registry"
-            case .result: "results wait in the ledgers"
+            case .member: "new nodes cannot discover this node through Redis"
+            case .cluster: "new nodes may not discover the cluster through Redis"
+            case .result: "results stay on the nodes until Redis accepts them"
             }
         }
     }

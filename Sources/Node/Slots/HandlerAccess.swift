@@ -11,23 +11,24 @@ struct HandlerAccess: ClusterAccess {
         do {
             return try await NodeService(node).file(id) { _ in true }
         } catch {
-            throw HandlerError(error, "file_unavailable", gone: "there is no file \(id), or its time is over")
+            throw HandlerError(error, "file_unavailable", gone: "file \(id) does not exist or has expired")
         }
     }
 
     func store(_ file: StoredFile, for milliseconds: UInt64) async throws(HandlerError) -> TaskID {
         guard file.bytes.count <= Limits.fileBytes else {
             throw HandlerError(
-                type: "too_large", message: "a file may have \(Limits.fileBytes) bytes, got \(file.bytes.count)",
+                type: "too_large", message: "a file must be at most \(Limits.fileBytes) bytes, got \(file.bytes.count)",
                 isRetryable: false)
         }
         switch await NodeService(node).store(file, for: milliseconds) {
         case .kept(let id, _): return id
         case .storageFull:
             throw HandlerError(
-                type: "file_not_kept", message: "the capacity for signals and files is used up", isRetryable: true)
+                type: "file_not_kept", message: "the storage for signals and files is full", isRetryable: true)
         case .refused(let refusal):
-            throw HandlerError(type: "file_not_kept", message: "the file was not kept: \(refusal)", isRetryable: true)
+            throw HandlerError(
+                type: "file_not_kept", message: "the file could not be stored: \(refusal)", isRetryable: true)
         }
     }
 
@@ -35,7 +36,8 @@ struct HandlerAccess: ClusterAccess {
         do {
             return try await NodeService(node).parents(of: task, after: cursor)
         } catch {
-            throw HandlerError(error, "parent_result_unavailable", gone: "its workflow has ended: retry the workflow")
+            throw HandlerError(
+                error, "parent_result_unavailable", gone: "the task's workflow has finished; retry the workflow")
         }
     }
 }

@@ -46,7 +46,7 @@ extension OwnedQueue {
         let left = owner.queuesWithReady(of: ownTypes).subtracting(taken).sorted()
         guard let first = left.first else { return nil }
         return
-            "tasks of the queue \"\(first)\"\(left.count > 1 ? " and of \(left.count - 1) more" : "") wait at \(node.name), "
-            + "since no living node takes that queue: start one with it in --queues, or without --queues"
+            "no live node serves queue \"\(first)\"\(left.count > 1 ? " and \(MessageText.count(left.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "
+            + "add the queue to a node's --queues, or start a node without --queues"
     }
 }

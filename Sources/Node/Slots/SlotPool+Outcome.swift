@@ -21,7 +21,7 @@ extension SlotPool {
                     TaskFailure(
                         type: "result_too_large",
                         message:
-                            "the result has \(result.count) bytes, more than the \(Limits.resultBytes) that are kept",
+                            "the result is \(result.count) bytes, which exceeds the limit of \(Limits.resultBytes)",
                         isRetryable: false))
             }
             guard result.count > node.configuration.inlineResultBytes else { return .completed(.inline(result)) }
@@ -32,7 +32,7 @@ extension SlotPool {
                 TaskFailure(
                     type: "result_not_kept",
                     message:
-                        "no node has room for the result of \(result.count) bytes: `apus status` says what takes it",
+                        "no node has enough disk space for a result of \(result.count) bytes; see `apus status`",
                     isRetryable: true))
         } catch let waits as AttemptWaits {
             // It keeps its slot until the cluster can be asked, or its time is up.

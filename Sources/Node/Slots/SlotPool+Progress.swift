@@ -17,7 +17,8 @@ extension SlotPool {
                 guard checkpoint.count <= Limits.checkpointBytes else {
                     throw HandlerError(
                         type: "checkpoint_too_large",
-                        message: "a checkpoint may have \(Limits.checkpointBytes) bytes, got \(checkpoint.count)",
+                        message:
+                            "a checkpoint must be at most \(Limits.checkpointBytes) bytes, got \(checkpoint.count)",
                         isRetryable: false)
                 }
                 let news = AttemptNews(attempt: attempt, checkpoint: checkpoint)
@@ -26,7 +27,7 @@ extension SlotPool {
                 case .stop: throw CancellationError()
                 case nil:
                     throw HandlerError(
-                        type: "checkpoint_not_saved", message: "the owner of the task cannot be asked",
+                        type: "checkpoint_not_saved", message: "cannot reach the node that owns the task",
                         isRetryable: true)
                 }
             })

@@ -272,7 +272,7 @@ actor SlotPool {
     private func timeout(_ spec: TaskSpec) -> AttemptOutcome {
         .failed(
             TaskFailure(
-                type: "timeout", message: "the attempt took longer than its \(Double(spec.timeout) / 1000) s",
+                type: "timeout", message: spec.timeoutMessage,
                 isRetryable: true))
     }
 
@@ -281,7 +281,7 @@ actor SlotPool {
         guard let run = runs[attempt] else { return }
         if run.beginning.giveBack() {
             node.logger.warning(
-                "no thread was free for a handler: others compute without a pause",
+                "no thread was available for a handler, because other handlers are not yielding",
                 metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
             // Its slot stays taken until a thread finds that out.
             var effects: [LeaseEffect] = []
@@ -305,7 +305,8 @@ actor SlotPool {
             onLoop { pool in
                 guard pool.runs[attempt] != nil else { return }
                 pool.node.logger.error(
-                    "a handler does not end", metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
+                    "a handler is still running after it was told to stop",
+                    metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
                 var effects: [LeaseEffect] = []
                 pool.holder.giveUp(attempt, outcome, into: &effects)
                 pool.carryOut(effects)
@@ -336,7 +337,10 @@ actor SlotPool {
         {
             // It was not asked to stop: the handler cancelled itself.
             outcome = .failed(
-                TaskFailure(type: "handler_error", message: "the handler was cancelled from within", isRetryable: true))
+                TaskFailure(
+                    type: "handler_error",
+                    message: "the handler threw a cancellation error, but the task was not cancelled", isRetryable: true
+                ))
         }
         var effects: [LeaseEffect] = []
         holder.ended(attempt, outcome, timestamp: node.timestamp, into: &effects)
@@ -423,10 +427,10 @@ actor SlotPool {
         for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
             let ids = attempts.prefix(Limits.namedOutcomes).map { "\($0.id)" }.joined(separator: ", ")
             node.logger.warning(
-                "outcomes are given up, since nobody wants them",
+                "discarding attempt results that no owner accepted; the tasks run again if they still exist",
                 metadata: [
                     "count": "\(attempts.count)", "ledger": "\(ledger)", "tasks": "\(ids)",
-                    "owner": "\(owner(of: ledger)?.rawValue ?? "none: the ledger is gone")",
+                    "owner": "\(owner(of: ledger)?.rawValue ?? "none (the ledger no longer exists)")",
                 ])
         }
     }

@@ -1,5 +1,6 @@
 import ApusPeers
 import ApusPrimitives
+import ApusService
 import ApusWire
 import Synchronization
 
@@ -60,8 +61,8 @@ extension NodeService {
             return nil
         }
         return
-            "\(short) large results have too few copies, and others are being made: \(node.name) takes tasks, and is ready "
-            + "when that is over, \(Limits.arrival.components.seconds / 60) minutes after its start at the latest"
+            "the cluster is re-replicating \(MessageText.count(short, "large result")); \(node.name) accepts tasks, and reports ready "
+            + "when replication finishes or \(Limits.arrival.components.seconds / 60) minutes after its start, whichever comes first"
     }
 }
 

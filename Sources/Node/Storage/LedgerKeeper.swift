@@ -50,7 +50,7 @@ final class LedgerKeeper: @unchecked Sendable {
         let isDurable = await withCheckedContinuation { continuation in
             journal.close { continuation.resume(returning: $0) }
         }
-        if !isDurable { node.logger.error("the end of the journal could not be written") }
+        if !isDurable { node.logger.error("could not flush the journal during shutdown") }
     }
 
     /// No room on the disk: what is new is refused, while outcomes of what runs still fit.
@@ -65,16 +65,16 @@ final class LedgerKeeper: @unchecked Sendable {
         switch event {
         case .failed(let error):
             // After a failed sync nobody knows what the disk holds: the process must not go on as if it knew.
-            node.logger.critical("the journal cannot be written", metadata: ["error": "\(error)"])
-            node.colleagues.node.stopBecause("the journal cannot be written: \(error)")
+            node.logger.critical("cannot write the journal", metadata: ["error": "\(error)"])
+            node.colleagues.node.stopBecause("cannot write the journal: \(error)")
         case .full(let error):
-            node.logger.error("the disk is full: new tasks are refused", metadata: ["error": "\(error)"])
+            node.logger.error("the disk is full; rejecting new tasks", metadata: ["error": "\(error)"])
         case .hasRoom:
-            node.logger.info("the disk has room again")
+            node.logger.info("disk space is available again")
         case .datesUnwritten(let error):
             node.ignore(
-                "that the clock was set cannot be written (\(error))", at: .journalDates,
-                "after a restart tasks are as old as the clock says")
+                "cannot record a system clock change in the journal (\(error))", at: .journalDates,
+                "task ages may be wrong after a restart")
         case .snapshotEnded(let superseded):
             node.logger.debug("snapshot written", metadata: ["superseded": "\(superseded)"])
         }
@@ -128,10 +128,10 @@ final class LedgerKeeper: @unchecked Sendable {
         // Memory and journal would part. What was committed is on the disk.
         node.colleagues.node.stopBecause(
             writer.bytes.count > Limits.journalRecordBytes
-                ? "a record of \(writer.bytes.count) bytes is more than the journal takes"
+                ? "a record of \(writer.bytes.count) bytes exceeds the journal's record size limit"
                 : journal.isFull
-                    ? "the disk is full, and more waits for it than memory may hold"
-                    : "more waits for the disk than memory may hold")
+                    ? "the disk is full, and pending journal writes exceed the memory limit"
+                    : "the disk is too slow, and pending journal writes exceed the memory limit")
     }
 
     private func readBack(_ bytes: [UInt8]) {
@@ -140,7 +140,8 @@ final class LedgerKeeper: @unchecked Sendable {
             _ = try reader.journalRecord()
             try reader.finish()
         } catch {
-            node.colleagues.node.stopBecause("it has written a record that no start could read: \(error)")
+            node.colleagues.node.stopBecause(
+                "internal error: encoded a journal record that cannot be decoded: \(error)")
         }
     }
 

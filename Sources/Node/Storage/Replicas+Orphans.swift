@@ -17,7 +17,8 @@ extension Replicas {
         for id in replicas.keys.sorted() where bequests[id] == nil && isStranded(id, view) {
             guard let tasks = replicas[id]?.copy.state.tasks, !tasks.isEmpty else { continue }
             node.logger.warning(
-                "offers all that it holds of a ledger", metadata: ["ledger": "\(id)", "tasks": "\(tasks.count)"])
+                "offering the tasks of an orphaned replica to the cluster",
+                metadata: ["ledger": "\(id)", "tasks": "\(tasks.count)"])
             bequests[id] = OrphanedCopy()
             // A step for each: there may be many.
             node.scheduler.execute { [self] in bequeath(id) }

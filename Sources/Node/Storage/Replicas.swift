@@ -43,8 +43,8 @@ final class Replicas: @unchecked Sendable {
     var complaints: [String] {
         closed.keys.sorted().compactMap { id in
             closed[id].map {
-                "\(node.name) has closed ledger \(id), since \($0.description). It waits for another copy; if there is none, "
-                    + "stop \(node.name) and say `apus journal repair` to go on without that record"
+                "\(node.name) has taken its replica of ledger \(id) offline, because \($0.description); it is waiting for another replica. If none exists, "
+                    + "stop \(node.name) and run `apus journal repair` to continue without that record"
             }
         }
     }
@@ -98,7 +98,8 @@ final class Replicas: @unchecked Sendable {
     private func mayFollow(_ id: LedgerID, in term: Term) -> Bool {
         guard bequests[id] == nil, !awaitsView(id, from: term) else { return false }
         guard node.ledgers.isCongested else { return true }
-        node.ignore("the disk of \(node.name) does not keep up", at: .replica, "others look for another backup")
+        node.ignore(
+            "the disk of \(node.name) cannot keep up with writes", at: .replica, "other nodes will replicate elsewhere")
         return false
     }
 

@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 
@@ -9,15 +10,15 @@ extension ResultStore {
         var complaints: [String] = []
         if short > 0 {
             complaints.append(
-                "\(short) large results of tasks of \(node.name) have too few copies: others are being made; take no further node "
-                    + "away before that is over")
+                "\(node.name) is re-replicating \(MessageText.count(short, "large result")); do not remove another node "
+                    + "until this finishes")
         }
         let awaited = stranded.holders.filter { !isGone($0) }.map(\.name.rawValue).sorted()
         if !awaited.isEmpty {
             complaints.append(
-                "\(stranded.count) large results of tasks of \(node.name) are with \(awaited.joined(separator: ", ")) alone: start "
-                    + "these again with their disks, within \(Limits.holderPatience.components.seconds / 60) minutes, or the "
-                    + "results are taken for lost")
+                "\(node.name) has \(MessageText.count(stranded.count, "large result")) stored only on nodes that are down (\(awaited.joined(separator: ", "))); restart "
+                    + "those nodes with their data directories within \(Limits.holderPatience.components.seconds / 60) minutes, or the "
+                    + "results are considered lost")
         }
         return complaints
     }

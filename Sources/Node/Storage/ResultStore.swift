@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusJournal
 import ApusPrimitives
+import ApusService
 package import ApusTaskLedger
 import ApusWire
 import DequeModule
@@ -147,7 +148,7 @@ final class ResultStore: @unchecked Sendable {
             completion(true)
         case .failure(let failure):
             room.bytes -= count
-            node.logger.warning("a result cannot be kept here", metadata: ["reason": "\(failure.error)"])
+            node.logger.warning("cannot store a result on this node", metadata: ["reason": "\(failure.error)"])
             discard(part)
             completion(false)
         }
@@ -164,14 +165,15 @@ final class ResultStore: @unchecked Sendable {
             guard let gone = kept.removeValue(forKey: id) else { continue }
             room.bytes -= gone.byteCount
             node.logger.debug(
-                "a result is not needed here any more", metadata: ["task": "\(id.task)", "token": "\(id.token)"])
+                "deleting a result that this node no longer needs",
+                metadata: ["task": "\(id.task)", "token": "\(id.token)"])
             discard(ResultFile.name(id, gone.byteCount))
         }
     }
 
     private func discard(_ file: String) {
         node.resultFiles.perform([.remove(file)]) { [node] result in
-            _ = node.value(of: result, at: .resultFile, "the file \(file) takes room until the next start of this node")
+            _ = node.value(of: result, at: .resultFile, "the file \(file) stays on disk until this node restarts")
         }
     }
 
@@ -185,7 +187,8 @@ final class ResultStore: @unchecked Sendable {
             ResultFile.name(id, file.byteCount), from: offset, count: Limits.resultPartBytes
         ) { [node] result in
             if case .failure(let error) = result {
-                node.logger.error("a result cannot be read", metadata: ["task": "\(id.task)", "reason": "\(error)"])
+                node.logger.error(
+                    "cannot read a stored result", metadata: ["task": "\(id.task)", "reason": "\(error)"])
             }
             completion(result)
         }
@@ -239,12 +242,12 @@ final class ResultStore: @unchecked Sendable {
         guard room.isTight else { return [] }
         let cure =
             !node.registry.storesResults
-            ? ", or ask for a shorter result_ttl"
-            : node.registry.isConnected ? "" : ", or bring Redis back: what it has need not stay here"
+            ? ", or use a shorter result_ttl"
+            : node.registry.isConnected ? "" : ", or restore Redis so that results can move there"
         return [
-            "\(node.name) has no room for more large results: it keeps \(kept.count) of \(room.bytes >> 20) MiB, and leaves as much "
-                + "of its disk to the journal. Tasks with a result of more than \(node.configuration.inlineResultBytes >> 10) KiB "
-                + "fail as result_not_kept if no other node has room: free space on its disk\(cure)"
+            "\(node.name) has no disk space for more large results (\(MessageText.count(kept.count, "result")) in \(room.bytes >> 20) MiB; as much again "
+                + "is reserved for the journal). Tasks with a result over \(node.configuration.inlineResultBytes >> 10) KiB "
+                + "fail with result_not_kept unless another node has space; free up disk space\(cure)"
         ]
     }
 
@@ -339,7 +342,7 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func moved(_ id: ResultID, to holders: [StoreHolder]) {
-        node.logger.debug("others keep a result now", metadata: ["task": "\(id.task)", "holders": "\(holders)"])
+        node.logger.debug("a result moved to other nodes", metadata: ["task": "\(id.task)", "holders": "\(holders)"])
         node.colleagues.queue.onLoop { queue in
             queue.owner.moved(id, to: holders)
             queue.turn()
@@ -413,7 +416,8 @@ final class ResultStore: @unchecked Sendable {
     /// What is left of it is of no use to anybody.
     private func giveUp(_ id: ResultID) {
         guard kept[id] != nil else { return }
-        node.logger.error("a copy of a result is damaged", metadata: ["task": "\(id.task)", "token": "\(id.token)"])
+        node.logger.error(
+            "deleting a corrupt replica of a result", metadata: ["task": "\(id.task)", "token": "\(id.token)"])
         remove([id])
     }
 }

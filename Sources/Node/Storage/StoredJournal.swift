@@ -61,8 +61,8 @@ struct StoredJournal {
             } catch {
                 guard let id = ledger() else {
                     throw StoredNodeError(
-                        "the journal's record at \(position) makes no sense (\(error)): `apus journal inspect` shows the "
-                            + "journal, `apus journal repair` sets it aside")
+                        "the journal record at \(position) is invalid (\(error)); run `apus journal inspect` to examine the "
+                            + "journal, or `apus journal repair` to set it aside")
                 }
                 if isLeftOut { return }
                 ledgers.close(

@@ -57,20 +57,20 @@ package struct StoredNode: Sendable {
             identity = try DiskIdentity(bytes)
             guard identity.name == configuration.name else {
                 throw StoredNodeError(
-                    "the folder belongs to the node \(identity.name), and this one is \(configuration.name): start it "
-                        + "with --name \(identity.name), or with a folder of its own")
+                    "the data directory belongs to node \(identity.name), not \(configuration.name); start "
+                        + "with --name \(identity.name), or use a different directory")
             }
             guard identity.cluster == configuration.cluster else {
                 throw StoredNodeError(
-                    "the folder belongs to the cluster \(identity.cluster), and this node is of "
-                        + "\(configuration.cluster): start it with --cluster \(identity.cluster), or with a folder of its own"
+                    "the data directory belongs to cluster \(identity.cluster), not "
+                        + "\(configuration.cluster); start with --cluster \(identity.cluster), or use a different directory"
                 )
             }
             if identity.isSetBack { throw StoredNodeError(Self.setBack) }
             guard let view = try volume.read(Self.viewFile, upTo: Limits.frameBytes) else {
                 throw StoredNodeError(
-                    "the file `view` is missing, though the folder has been used before: restore it, or start with an "
-                        + "empty folder as a new node (its copies and its vote are lost)")
+                    "the file `view` is missing from a data directory that was used before; restore it, or start as a new node with an "
+                        + "empty directory (this node's replicas and vote are then lost)")
             }
             record = try VoterRecord(fileBytes: view)
             former = record.generation
@@ -101,17 +101,20 @@ package struct StoredNode: Sendable {
             }
             stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
             recovered = try recover()
-            logger.warning("the journal is new: what this node held has to come from its peers")
+            logger.warning("starting with an empty journal; this node must recover its tasks from other replicas")
         }
-        if let cut = recovered.cut { logger.notice("an unfinished write was cut", metadata: ["journal": "\(cut)"]) }
+        if let cut = recovered.cut {
+            logger.notice("truncated an incomplete write at the end of the journal", metadata: ["journal": "\(cut)"])
+        }
         for ledger in stored.ledgers.closed {
             logger.error(
-                "a ledger is closed", metadata: ["ledger": "\(ledger.ledger)", "reason": "\(ledger.description)"])
+                "a ledger's replica is unreadable and was taken offline",
+                metadata: ["ledger": "\(ledger.ledger)", "reason": "\(ledger.description)"])
         }
         let copies = stored.ledgers.copies
         if !copies.isEmpty {
             logger.info(
-                "ledgers read from the journal",
+                "journal replayed",
                 metadata: [
                     "records": "\(recovered.records)",
                     "ledgers": "\(copies.map { "\($0.id) to \($0.last), \($0.state.tasks.count) tasks" })",
@@ -139,9 +142,9 @@ package struct StoredNode: Sendable {
 extension StoredNode {
     /// A folder of before: a copy, or a snapshot of a machine. What it has promised and acknowledged since is not in it.
     static let setBack =
-        "the data folder is an older copy: the cluster knows of a later start of this node with it, so neither its vote nor "
-        + "its copies may count. `apus journal repair` sets aside what is in it, and the node begins anew; never restore a "
-        + "node from a snapshot or a backup"
+        "the data directory is an outdated copy: the cluster has seen a later start of this node, so its vote and "
+        + "replicas cannot be trusted. Run `apus journal repair` to set the data aside and rejoin as an empty node. Never restore a "
+        + "data directory from a snapshot or a file backup"
 }
 
 /// A folder that this node cannot use as it is.
@@ -185,11 +188,12 @@ struct DiskIdentity: Hashable, Sendable {
             values[line[..<blank]] = line[line.index(after: blank)...]
         }
         guard let format = values["apus"].flatMap({ Int($0) }) else {
-            throw StoredNodeError("the file `node` of the data folder is not one of Apus: use another folder")
+            throw StoredNodeError(
+                "the file `node` in the data directory was not written by Apus; use a different directory")
         }
         guard format <= Self.format else {
             throw StoredNodeError(
-                "the data folder has format \(format), and this program knows formats up to \(Self.format): use a newer one"
+                "the data directory has format \(format), but this version of Apus supports formats up to \(Self.format); upgrade Apus"
             )
         }
         guard let name = values["name"].flatMap({ NodeName(String($0)) }), let cluster = values["cluster"],
@@ -197,7 +201,7 @@ struct DiskIdentity: Hashable, Sendable {
             let store = values["store"].flatMap({ UInt64($0, radix: 16) })
         else {
             throw StoredNodeError(
-                "the file `node` of the data folder is damaged: restore it, or start with an empty folder as a new node"
+                "the file `node` in the data directory is corrupt; restore it, or start as a new node with an empty directory"
             )
         }
         self.init(

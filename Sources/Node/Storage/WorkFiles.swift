@@ -69,13 +69,14 @@ final class WorkFiles: Sendable {
                 {
                     if unlink(file) == 0 { return removed += 1 }
                     logger.warning(
-                        "an old file cannot be removed",
+                        "cannot delete an expired task file",
                         metadata: ["file": "\(file)", "reason": "\(String(cString: strerror(errno)))"])
                 }
                 sizes.bytes[place].bytes += UInt64(max(0, status.st_size))
             }
             if removed > 0 {
-                logger.info("old files were removed", metadata: ["folder": "\(path)/\(folder)", "count": "\(removed)"])
+                logger.info(
+                    "deleted expired task files", metadata: ["folder": "\(path)/\(folder)", "count": "\(removed)"])
             }
         }
         var volume = statvfs()
@@ -130,8 +131,8 @@ final class WorkFiles: Sendable {
         let sum = sizes.bytes.reduce(0) { $0 + $1.bytes }
         guard sum > sizes.free else { return nil }
         return
-            "files of tasks take \(sum >> 20) MiB in \(path) of \(node), and \(sizes.free >> 20) MiB are free on that disk: remove some, "
-            + "or have them go sooner (--keep-files)"
+            "task files use \(sum >> 20) MiB in \(path) on \(node), and only \(sizes.free >> 20) MiB of that disk is free; delete some, "
+            + "or shorten --file-retention"
     }
 }
 

@@ -61,7 +61,7 @@ extension NodeContext {
         }
         guard !testimony.digests.isEmpty else { return }
         logger.info(
-            "tasks ran at a node that is gone: what is like them runs in processes of its own first",
+            "a node died while running tasks; similar tasks will first run in isolated processes",
             metadata: ["peer": "\(subject)", "count": "\(testimony.digests.count)", "witness": "\(witness)"])
     }
 

@@ -34,13 +34,13 @@ package final class Suspects: Sendable {
             page = try folder.map { try BegunPage(in: $0) }
         } catch {
             logger.warning(
-                "what runs is not written down: a task that ends this process may do so again",
+                "cannot record which tasks are running, so a task that crashes this node may crash it again",
                 metadata: ["reason": "\(error)"])
         }
         let left = page?.left ?? []
         if !left.isEmpty {
             logger.warning(
-                "this node's last process ended while it ran tasks: what is like them runs in processes of its own first",
+                "this node's previous process died while running tasks; similar tasks will first run in isolated processes",
                 metadata: ["count": "\(left.count)"])
         }
         self.page = page

@@ -31,7 +31,8 @@ extension NodeService {
     /// Why a task waits whose type no worker has served yet; nil: one has.
     func declaration(of type: String) async -> String? {
         guard let since = await actors.desk.types.declaredAt(type) else { return nil }
-        return "its type \"\(type)\" was declared \((node.timestamp - since).words) ago; no worker has served it yet"
+        return
+            "No worker has served type \"\(type)\" since it was declared \(MessageText.duration(node.timestamp - since)) ago. Start a worker for it."
     }
 }
 
@@ -42,8 +43,8 @@ extension OwnedQueue {
             $0.isDeclared && !$0.isForgotten && node.timestamp - $0.at > Limits.firstWorkerPatience
         }
         return declared.filter { owner.mayHaveReady([$0.name]) }.prefix(Limits.namedTypes).map { type in
-            "tasks of the type \"\(type.name)\" wait, which was declared \((node.timestamp - type.at).words) ago and has had no worker "
-                + "yet: start one that has it; if it is misspelt, cancel its tasks"
+            "no worker has served type \"\(type.name)\" since it was declared \(MessageText.duration(node.timestamp - type.at)) ago; "
+                + "start a worker for it, or cancel its tasks if the name is misspelled"
         }
     }
 }
@@ -59,22 +60,6 @@ final class TypeSearch: Sendable {
             recent.count += 1
             return recent.count <= Limits.typeSearches
         }
-    }
-}
-
-extension Duration {
-    /// For people: `3 minutes`.
-    fileprivate var words: String {
-        let seconds = max(0, milliseconds / 1000)
-        let (count, unit) =
-            seconds < 60
-            ? (seconds, "second")
-            : seconds < 3600
-                ? (seconds / 60, "minute")
-                : seconds < 86_400
-                    ? (seconds / 3600, "hour")
-                    : (seconds / 86_400, "day")
-        return "\(count) \(unit)\(count == 1 ? "" : "s")"
     }
 }
 

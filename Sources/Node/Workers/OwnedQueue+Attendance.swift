@@ -47,15 +47,15 @@ struct WorkerFigures: Sendable {
     var busy = 0
 }
 
-/// Sentences about workers for `status`, one of each kind however many they concern.
+/// Log messages about workers, one for each kind of problem.
 enum WorkerTrouble {
     static func hanging(_ workers: [WorkerNote]) -> [String] {
         let hanging = workers.filter { !$0.isSilent && ($0.card.stuck ?? 0) > 0 }
         guard !hanging.isEmpty else { return [] }
-        let places = list(hanging) { "\($0.card.stuck ?? 0) of \($0.card.slots ?? $0.limit) slots of \($0.place)" }
+        let places = list(hanging) { "\($0.card.stuck ?? 0) of \($0.card.slots ?? $0.limit) slots on \($0.place)" }
         return [
-            "handlers go on though their attempts are over, and take \(places): the log of the worker shows where they are; "
-                + "start it again to have the slots back"
+            "handlers are still running after their attempts ended, and hold \(places); the worker's log shows where they are stuck, "
+                + "and restarting the worker frees the slots"
         ]
     }
 
@@ -63,8 +63,8 @@ enum WorkerTrouble {
         let shared = workers.filter(\.isShared)
         guard !shared.isEmpty else { return [] }
         return [
-            "several processes ask for tasks as \(list(shared) { "\($0.name)" }): each loses its tasks to the other, and these run "
-                + "again; give each process a name of its own"
+            "several worker processes use the same name (\(list(shared) { "\($0.name)" })), so they lose each other's leases and tasks run "
+                + "twice; give each process a unique name"
         ]
     }
 

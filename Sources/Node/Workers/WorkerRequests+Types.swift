@@ -19,10 +19,10 @@ extension WorkerRequests {
         if !refused.isEmpty, refused != refusedTypes {
             refusedTypes = refused
             node.logger.warning(
-                "workers serve too many types of tasks: new ones are not taken",
+                "the limit on task types is reached; rejecting new types from workers",
                 metadata: [
                     "first": "\(refused[0])", "count": "\(refused.count)", "limit": "\(Limits.workerTypes)",
-                    "advice": "DELETE /api/task-types/NAME forgets one",
+                    "advice": "delete unused task types (DELETE /api/task-types/NAME)",
                 ])
         }
         return refused.isEmpty ? names : names.filter { !refused.contains($0) }
@@ -58,7 +58,7 @@ extension WorkerRequests {
         node.volume.replace(Self.file, with: types.fileBytes) { [node] result in
             guard case .failure(let error) = result else { return }
             node.logger.warning(
-                "the types of tasks that workers serve cannot be written", metadata: ["error": "\(error)"])
+                "cannot save the list of task types", metadata: ["error": "\(error)"])
         }
         for id in node.peers.values.sorted() { node.tell(.types, news, to: id) }
     }
@@ -102,14 +102,14 @@ extension WorkerRequests {
         let idle = Set(types.idle(for: node.configuration.typeMemory, at: node.timestamp))
         for type in unused where idle.contains(type) && forget(type) {
             node.logger.info(
-                "no worker has served a type of tasks for long: it is forgotten", metadata: ["type": "\(type)"])
+                "removed a task type that no worker has served recently", metadata: ["type": "\(type)"])
         }
     }
 
     var figureOfTypes: TableFigure {
         TableFigure(
             "task_types", entries: types.served.count, limit: Limits.workerTypes, dropped: types.refused,
-            cure: "DELETE /api/task-types/NAME forgets one")
+            cure: "delete unused task types (DELETE /api/task-types/NAME)")
     }
 }
 

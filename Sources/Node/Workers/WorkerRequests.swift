@@ -134,7 +134,7 @@ actor WorkerRequests {
                 worker: worker, silence: UInt32(Limits.closedConnection.milliseconds), held: held, isFarewell: true)
             node.call(.visit, visit, at: owner, within: Limits.visitPatience) { [node] result in
                 _ = node.value(
-                    of: result, at: .question, "tasks of a worker that has gone are free when their leases end")
+                    of: result, at: .question, "the disconnected worker's tasks are released when their leases expire")
             }
         }
     }
@@ -166,7 +166,7 @@ actor WorkerRequests {
     var figures: [TableFigure] {
         let workers = TableFigure(
             "workers", entries: present.count, limit: Limits.workers,
-            cure: "have some ask other nodes")
+            cure: "point some workers at other nodes")
         return [workers, memories.figure(at: node.now), departed.figure(at: node.now), books.figure(at: node.now)]
     }
 

@@ -119,7 +119,9 @@ extension TaskOwner {
             if told == nil {
                 root.isBeingRestored = false
                 let failure = TaskFailure(
-                    type: "interrupted", message: "it ended, and was forgotten, while the backup was made",
+                    type: "interrupted",
+                    message:
+                        "the workflow finished and was evicted while the backup was running, so its result is unknown",
                     isRetryable: false)
                 root.apply(.workflowEnded(id, .cancelled, failure, at: timestamp))
             } else if !root.status.isFinal {
@@ -148,14 +150,15 @@ extension TaskOwner {
     private func obstacle(to task: TaskRecord, in index: Int, at now: Instant, _ timestamp: Timestamp) -> TaskFailure? {
         if let other = successor(of: task, in: index, at: now, timestamp) {
             return TaskFailure(
-                type: "replaced", message: "it comes from a backup, and its idempotency key stands for \(other) here",
+                type: "replaced",
+                message: "the task was restored from a backup, but its idempotency key now belongs to task \(other)",
                 isRetryable: false)
         }
         // A task whose start time is still ahead cannot have started since the backup.
         guard task.spec.delivery == .atMostOnce, task.due.map({ $0 <= now }) ?? true else { return nil }
         return TaskFailure(
             type: "interrupted",
-            message: "it comes from a backup, may have started since, and may be started only once", isRetryable: false)
+            message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)
     }
 
     /// Another task that has had its key within the time for which this one was promised it. A key may serve one task after the other.

@@ -65,8 +65,8 @@ public struct StoredLedgers: Sendable {
 
         public var description: String {
             switch self {
-            case .gap(let id, let last, let found): "ledger \(id) goes on with entry \(found) after \(last)"
-            case .noCopyBegun(let id): "a part of a copy of ledger \(id) that did not begin"
+            case .gap(let id, let last, let found): "ledger \(id) has a gap between entries \(last) and \(found)"
+            case .noCopyBegun(let id): "a snapshot of ledger \(id) is missing its first part"
             }
         }
     }

@@ -206,7 +206,9 @@ public struct OrphanedCopy: Sendable {
             {
                 parts[0] += outcome
             } else if isOnce {
-                parts[0].append(Self.interrupted(step, "its result was too large to be rescued", now))
+                parts[0].append(
+                    Self.interrupted(step, "the task's result was too large to recover from the remaining replica", now)
+                )
             } else {
                 parts.append(outcome)
             }
@@ -230,7 +232,8 @@ public struct OrphanedCopy: Sendable {
         case .scheduled, .blocked, .pending, .processing:
             guard record.spec.delivery == .atMostOnce else { return nil }
             return interrupted(
-                record, "every copy is lost that knew whether it has started, and it may be started only once", now)
+                record, "this at-most-once task may already have run; every replica that could confirm it was lost", now
+            )
         }
     }
 

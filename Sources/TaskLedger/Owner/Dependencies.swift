@@ -137,8 +137,8 @@ extension TaskRecord {
             TaskFailure(
                 type: "dependency_failed",
                 message: outcome?.end == .lost
-                    ? "task \(id), which it depends on, had ended, and its result_ttl was over before that was heard of"
-                    : "task \(id), which it depends on, is \(outcome?.end.name ?? "unknown")",
+                    ? "dependency \(id) finished, but its result expired (result_ttl) before this task received it"
+                    : "dependency \(id) did not complete (status: \(outcome?.end.name ?? "unknown"))",
                 isRetryable: false)
         }
         return dependencies.onFailure == .fail ? .ends(.failed, failure) : .ends(.cancelled, failure)

@@ -193,7 +193,8 @@ extension TaskOwner {
         } else if record.spec.delivery == .atMostOnce {
             let failure = TaskFailure(
                 type: "interrupted",
-                message: "\(lease.holder.name) was lost while it had the task, which may be started only once",
+                message:
+                    "\(lease.holder.name) was lost while it held this at-most-once task, so the task is not retried",
                 isRetryable: false)
             self.record(
                 .failed(record.id, lease.token, failure, by: nil, at: timestamp), in: index, then: .ended(record.id))
@@ -201,7 +202,7 @@ extension TaskOwner {
             let failure = TaskFailure(
                 type: "poison",
                 message:
-                    "\(record.fruitlessInterruptions + 1) \(lease.silence == nil ? "nodes" : "workers") were lost while they ran it, the last "
+                    "\(record.fruitlessInterruptions + 1) \(lease.silence == nil ? "nodes" : "workers") were lost while running this task, most recently "
                     + "\(lease.holder.name)",
                 isRetryable: false)
             self.record(

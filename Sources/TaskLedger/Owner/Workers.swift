@@ -249,7 +249,7 @@ extension TaskOwner {
         } else {
             let failure = TaskFailure(
                 type: Self.timeoutType,
-                message: "the attempt took longer than its \(Double(record.spec.timeout) / 1000) s", isRetryable: true)
+                message: record.spec.timeoutMessage, isRetryable: true)
             fail(record, lease, failure, by: lease.holder.name, in: index, at: now, timestamp: timestamp)
         }
     }

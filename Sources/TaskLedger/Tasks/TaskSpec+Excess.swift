@@ -20,21 +20,21 @@ extension TaskSpec {
     public var excess: Excess? {
         func text(_ value: String?, _ field: String, _ range: ClosedRange<Int>) -> Excess? {
             guard let count = value?.utf8.count, !range.contains(count) else { return nil }
-            return Excess(field, "has \(count) bytes, must have \(range.lowerBound) to \(range.upperBound)")
+            return Excess(field, "must be \(range.lowerBound) to \(range.upperBound) bytes long, got \(count)")
         }
         func number(_ value: some BinaryInteger, _ field: String, upTo limit: some BinaryInteger) -> Excess? {
-            value > limit ? Excess(field, "is \(value), \(limit) is the most") : nil
+            value > limit ? Excess(field, "must be at most \(limit), got \(value)") : nil
         }
         func count(_ value: Int, _ field: String, upTo limit: Int) -> Excess? {
-            value > limit ? Excess(field, "has \(value) entries, \(limit) is the most") : nil
+            value > limit ? Excess(field, "must have at most \(limit) entries, got \(value)") : nil
         }
         let year = Limits.horizonMilliseconds
         var found: [Excess?] = [
             text(type, "task type", 1...Limits.nameBytes),
             payload.count <= Limits.payloadBytes
-                ? nil : Excess("payload", "has \(payload.count) bytes, \(Limits.payloadBytes) is the most"),
+                ? nil : Excess("payload", "must be at most \(Limits.payloadBytes) bytes, got \(payload.count)"),
             text(queue, "queue", 1...Limits.nameBytes),
-            NodeName.isValid(queue) ? nil : Excess("queue", "is no name of a queue"),
+            NodeName.isValid(queue) ? nil : Excess("queue", "is not a valid queue name"),
             number(retry.maxRetries, "retries", upTo: Limits.retries),
             number(retry.jitter, "jitter", upTo: Limits.thousandths),
             number(timeout, "timeout", upTo: Limits.timeoutSeconds * 1000),

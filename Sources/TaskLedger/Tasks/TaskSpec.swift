@@ -275,3 +275,10 @@ public enum TaskStatus: UInt8, Sendable, CaseIterable {
 extension Limits {
     public static let submitterBytes = 128
 }
+
+extension TaskSpec {
+    /// The error message of an attempt that exceeded `timeout`.
+    public var timeoutMessage: String {
+        "the attempt timed out after \(timeout % 1000 == 0 ? "\(timeout / 1000)" : "\(Double(timeout) / 1000)")s"
+    }
+}

@@ -14,6 +14,18 @@ public enum WireError: Error, Equatable, Sendable {
     case unknownField(UInt64)
 }
 
+extension WireError: CustomStringConvertible {
+    public var description: String {
+        switch self {
+        case .truncated: "truncated data"
+        case .invalid(let field): "invalid \(field)"
+        case .tooLarge(let field): "limit exceeded for \(field)"
+        case .trailingBytes(let count): "\(count) unexpected trailing \(count == 1 ? "byte" : "bytes")"
+        case .unknownField(let number): "unknown required field \(number)"
+        }
+    }
+}
+
 /// Reads what `ByteWriter` wrote. Input is untrusted: every read is checked and throws; nothing traps, and nothing is
 /// allocated that the input does not pay for with bytes of its own.
 public struct ByteReader: Sendable {

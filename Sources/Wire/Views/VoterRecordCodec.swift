@@ -16,14 +16,14 @@ public enum VoterRecordError: Error, Hashable, Sendable, CustomStringConvertible
 
     public var description: String {
         let advice =
-            "restore it, or start with an empty data directory as a new node (its copies and its vote are lost)"
+            "restore it, or start as a new node with an empty data directory (this node's replicas and vote are then lost)"
         return switch self {
-        case .notARecord: "the file `view` is not a record of views: \(advice)"
+        case .notARecord: "the file `view` was not written by Apus; \(advice)"
         case .unknownVersion(let version):
-            "the file `view` has version \(version), this program knows up to \(Format.current): use a newer one"
-        case .torn(let expected, let found): "the file `view` has \(found) bytes instead of \(expected): \(advice)"
-        case .wrongChecksum: "the file `view` is corrupt: \(advice)"
-        case .invalid(let what): "the file `view` is invalid (\(what)): \(advice)"
+            "the file `view` has format \(version), but this version of Apus supports formats up to \(Format.current); upgrade Apus"
+        case .torn(let expected, let found): "the file `view` has \(found) bytes instead of \(expected); \(advice)"
+        case .wrongChecksum: "the file `view` is corrupt; \(advice)"
+        case .invalid(let what): "the file `view` is invalid (\(what)); \(advice)"
         }
     }
 }

@@ -158,7 +158,8 @@ extension TaskOwner {
         }
         let failure = TaskFailure(
             type: "replaced",
-            message: "while no copy of it was there, \(other) was accepted under its idempotency key",
+            message:
+                "task \(other) was accepted with the same idempotency key while this task's replicas were unavailable",
             isRetryable: false)
         self.record(.failed(id, .inLostLedger, failure, by: nil, at: timestamp), in: index, then: .ended(id))
     }

@@ -46,17 +46,17 @@ public struct Suspension: Hashable, Sendable {
 
     /// What no reader of the ledger takes; nil: there is nothing.
     public var excess: String? {
-        if let delay, delay > Limits.horizonMilliseconds { return "it waits for more than a year" }
+        if let delay, delay > Limits.horizonMilliseconds { return "a task cannot wait for more than a year" }
         if awaited.count > Limits.awaited {
-            return "it waits for \(awaited.count) things, \(Limits.awaited) is the most"
+            return "a task can wait for at most \(Limits.awaited) tasks and signals, got \(awaited.count)"
         }
-        if delay == nil, awaited.isEmpty { return "it waits for no time, task or signal" }
+        if delay == nil, awaited.isEmpty { return "a wait needs a delay, a task or a signal" }
         if let count = checkpoint?.count, count > Limits.checkpointBytes {
-            return "its checkpoint has \(count) bytes, \(Limits.checkpointBytes) is the most"
+            return "a checkpoint must be at most \(Limits.checkpointBytes) bytes, got \(count)"
         }
         let names = awaited.compactMap(\.signal)
         guard names.allSatisfy({ (1...Limits.signalBytes).contains($0.utf8.count) }) else {
-            return "the name of a signal must have 1 to \(Limits.signalBytes) bytes"
+            return "a signal name must be 1 to \(Limits.signalBytes) bytes long"
         }
         return nil
     }
@@ -125,11 +125,11 @@ extension TaskRecord {
 
     fileprivate func objection(to suspension: Suspension) -> String? {
         if spec.delivery == .atMostOnce {
-            return "it may be started only once, and the next attempt would be a second start"
+            return "an at-most-once task cannot wait, because resuming would start it a second time"
         }
-        if suspension.awaited.contains(where: { $0.id == id }) { return "it waits for itself" }
+        if suspension.awaited.contains(where: { $0.id == id }) { return "a task cannot wait for itself" }
         return awaited(after: suspension).count > Limits.awaited
-            ? "one run may wait for \(Limits.awaited) different tasks and signals" : nil
+            ? "a task can wait for at most \(Limits.awaited) different tasks and signals in one run" : nil
     }
 
     private func awaited(after suspension: Suspension) -> [Awaited] {

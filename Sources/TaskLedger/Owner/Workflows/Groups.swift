@@ -69,7 +69,7 @@ extension TaskOwner {
         guard policy == .fail else { return terminate(step, as: .cancelled, in: index, timestamp) }
         let at = endTime(of: step, in: index, timestamp)
         let failure = TaskFailure(
-            type: "dependency_failed", message: "task \(other), of the group that it waits for, has not completed",
+            type: "dependency_failed", message: "task \(other) in the group that this step depends on did not complete",
             isRetryable: false)
         let token = Token(run: step.run, term: Term(0), attempt: 0)
         record(.failed(step.id, token, failure, by: nil, at: at), in: index, then: .ended(step.id))

@@ -304,7 +304,7 @@ extension TaskOwner {
                 record.failedBy.flatMap { owner.ledgers[index].primary.state[$0] }
                 ?? failed.min { ends($0, before: $1) }
             var message = first.map { step in
-                "step \"\(step.spec.workflow?.ref ?? "")\" (\(step.id)) is \(step.status.name)"
+                "step \"\(step.spec.workflow?.ref ?? "")\" (\(step.id)) \(step.status == .cancelled ? "was cancelled" : step.status.name)"
                     + (step.failure.map { ": \($0.type)" } ?? "")
             }
             let broken = members.filter { member in
@@ -321,7 +321,7 @@ extension TaskOwner {
                 ? nil
                 : TaskFailure(
                     type: broken.isEmpty ? "step_failed" : "compensation_failed",
-                    message: message ?? "it was cancelled", isRetryable: false)
+                    message: message ?? "the workflow was cancelled", isRetryable: false)
             let at = owner.endTime(of: record, in: index, timestamp)
             // The tasks of a message have nothing to do with each other: each is run again by itself.
             // A nested workflow that was cancelled continues when its starting task is retried.
