@@ -1,59 +1,60 @@
 public import Logging
 
-/// What a handler may know of tasks that it has together.
+/// The context of a handler that processes several tasks in one call.
 public struct ChunkContext: Sendable {
-    /// Of each task, in their order.
+    /// The context of each task, in the same order as the tasks.
     public let tasks: [TaskContext]
-    /// When the time of the first attempt is up.
+    /// The earliest deadline of the tasks in the chunk.
     public let deadline: ContinuousClock.Instant
-    /// Has the type of the tasks as metadata.
+    /// A logger with the task type in its metadata.
     public let logger: Logger
-    /// Submits further tasks to the same cluster.
+    /// A client for submitting more tasks to the same cluster.
     public let client: Client
 }
 
 extension Handlers {
-    /// Has `run` called for many tasks of a kind at once: one statement for 200 rows is much faster than 200 of them.
+    /// Registers a handler that processes tasks in chunks, for example to insert 200 rows with one statement.
     ///
     ///     handlers.add(chunksOf: 200, within: .seconds(2), Insert.self) { tasks, context in
     ///         try await database.insert(tasks.map(\.row))
     ///     }
     ///
-    /// Each task keeps its own attempts and its own result. If `run` throws, all of them have failed.
+    /// Each task keeps its own attempt count and result. If `run` throws, every task in the chunk fails.
     ///
     /// - Parameters:
-    ///   - count: how many at most, up to 1000.
-    ///   - patience: for how long the first one waits for others. The time of an attempt goes on meanwhile.
-    ///   - run: returns a result for each task, in their order.
+    ///   - count: The maximum number of tasks in a chunk, from 1 to 1,000.
+    ///   - maxWait: How long the first task waits for the chunk to fill. The wait counts toward the task's timeout.
+    ///   - type: The task type to handle.
+    ///   - run: The handler. It returns one result per task, in the same order as the tasks.
     @_disfavoredOverload  // A closure that only throws could be of any kind.
     public mutating func add<Parameters: TaskParameters>(
-        chunksOf count: Int, within patience: Duration, _ type: Parameters.Type,
+        chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
         _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> [Parameters.Output]
     ) {
-        add(chunksOf: count, within: patience, type) { tasks, context in
+        add(chunksOf: count, within: maxWait, type) { tasks, context in
             try await run(tasks, context).map { .success($0) }
         }
     }
 
-    /// The same for tasks that return nothing.
+    /// Registers a chunk handler for tasks that return no result.
     public mutating func add<Parameters: TaskParameters>(
-        chunksOf count: Int, within patience: Duration, _ type: Parameters.Type,
+        chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
         _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> Void
     ) where Parameters.Output == NoOutput {
-        add(chunksOf: count, within: patience, type) { tasks, context in
+        add(chunksOf: count, within: maxWait, type) { tasks, context in
             try await run(tasks, context)
             return tasks.map { _ in .success(NoOutput()) }
         }
     }
 
-    /// The same where some may fail, and others not.
+    /// Registers a chunk handler that returns a `Result` per task, so that tasks can fail individually.
     @_disfavoredOverload
     public mutating func add<Parameters: TaskParameters>(
-        chunksOf count: Int, within patience: Duration, _ type: Parameters.Type,
+        chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
         _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> [Result<Parameters.Output, any Error>]
     ) {
-        precondition((1...1000).contains(count), "a chunk has 1...1000 tasks, and not \(count)")
-        let chunks = Chunks(count: count, patience: patience, run: run)
+        precondition((1...1000).contains(count), "the chunk size must be between 1 and 1000, got \(count)")
+        let chunks = Chunks(count: count, maxWait: maxWait, run: run)
         register(type, chunk: count) { task, context in try await chunks.handle(task, context) }
     }
 }
@@ -71,7 +72,7 @@ private actor Chunks<Parameters: TaskParameters> {
     }
 
     private let count: Int
-    private let patience: Duration
+    private let maxWait: Duration
     private let run: Run
     private var lastID = 0
     private var waiting: [Member] = []
@@ -81,9 +82,9 @@ private actor Chunks<Parameters: TaskParameters> {
     /// Calls that go on, by their first member.
     private var running: [Int: (members: [Int], work: Task<Void, Never>)] = [:]
 
-    init(count: Int, patience: Duration, run: @escaping Run) {
+    init(count: Int, maxWait: Duration, run: @escaping Run) {
         self.count = count
-        self.patience = patience
+        self.maxWait = maxWait
         self.run = run
     }
 
@@ -97,8 +98,8 @@ private actor Chunks<Parameters: TaskParameters> {
                 if waiting.count >= min(count, context.company?.count ?? count) {
                     begin()
                 } else if waiting.count == 1 {
-                    clock = Task { [patience] in
-                        await Task.pause(for: patience)
+                    clock = Task { [maxWait] in
+                        await Task.pause(for: maxWait)
                         if !Task.isCancelled { begin() }
                     }
                 }

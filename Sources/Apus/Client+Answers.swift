@@ -1,42 +1,49 @@
 public import Foundation
 
-/// A task that no handler runs: it waits until a client completes or fails it. `expiresIn` says for how long.
+/// A task that waits until a client completes or fails it. No handler runs it.
 ///
-///     let asked = try await client.submit(Approval<Bool>("Buy the boat?"), options: TaskOptions(expiresIn: 86_400))
-///     try await client.complete(asked.id, with: true)
+/// Set `expiresIn` to limit how long it waits.
+///
+///     let approval = try await client.submit(Approval<Bool>("Buy the boat?"), options: TaskOptions(expiresIn: 86_400))
+///     try await client.complete(approval.id, with: true)
 public struct Approval<Output: Codable & Sendable>: TaskParameters {
     public static var taskType: String { "apus.wait" }
-    /// For the people who look at the task.
+    /// The question shown to whoever reviews the task.
     public var question: String?
 
     public init(_ question: String? = nil) { self.question = question }
 }
 
-/// Answers from outside, and files. Dates in these values are written as RFC 3339.
+/// Approvals, signals and files. Dates in results and signal values are encoded as RFC 3339 strings.
 extension Client {
-    /// Completes an `Approval`.
+    /// Completes an `Approval` with a result.
     ///
-    /// - Returns: false: it had ended before, perhaps by this very call, whose first answer was lost.
-    /// - Throws: `Refused` if a handler runs the task, or tasks that it depends on have not ended.
+    /// - Returns: `false` if the task had already finished. This can also happen when the client retried the request
+    ///   after losing the first response.
+    /// - Throws: `Refused` if the task is not an `Approval`, or if its dependencies have not finished.
     @discardableResult
     public func complete(_ id: String, with result: some Encodable & Sendable = NoOutput()) async throws -> Bool {
         try await answer("/api/tasks/\(try Self.segment(id))/complete", ["result": result])
     }
 
-    /// Fails an `Approval`, as `complete` completes it.
+    /// Fails an `Approval`. Returns and throws like `complete(_:with:)`.
     ///
-    /// - Parameter type: a stable word for programs.
+    /// - Parameters:
+    ///   - id: The ID of the task.
+    ///   - message: The error message.
+    ///   - type: A machine-readable error type.
     @discardableResult
     public func fail(_ id: String, message: String, type: String = "rejected") async throws -> Bool {
         try await answer("/api/tasks/\(try Self.segment(id))/fail", ["type": type, "message": message])
     }
 
-    /// Gives a signal its value, for tasks that wait for it now or within `ttl`.
+    /// Sends a signal to the tasks that are waiting for it, or that start waiting for it within `ttl`.
     ///
     /// - Parameters:
-    ///   - name: 1...200 bytes.
-    ///   - ttl: how long the value is kept; nil: a week.
-    /// - Returns: false: it had a value before, which stays.
+    ///   - name: The name of the signal, 1 to 200 bytes long.
+    ///   - value: The value that waiting tasks receive.
+    ///   - ttl: How long the cluster keeps the signal. The default is one week.
+    /// - Returns: `false` if the signal had already been sent, in which case the new value is ignored.
     @discardableResult
     public func signal(_ name: String, _ value: some Encodable & Sendable = NoOutput(), ttl: Duration? = nil)
         async throws -> Bool
@@ -45,10 +52,11 @@ extension Client {
         return try await answer("/api/signals/\(try Self.segment(name))" + query, value)
     }
 
-    /// Has the cluster keep a file of up to 12 MB, so that every node and worker can read it.
+    /// Stores a file of up to 12 MB in the cluster, where every node and worker can read it.
     ///
-    /// - Parameter ttl: for how long; nil: a day.
-    /// - Returns: its id.
+    /// The file expires after `ttl`, which defaults to one day.
+    ///
+    /// - Returns: The ID of the file.
     public func upload(
         _ content: Data, name: String? = nil, contentType: String = "application/octet-stream", ttl: Duration? = nil
     ) async throws -> String {
@@ -60,7 +68,9 @@ extension Client {
         return try JSONDecoder().decode(Accepted.self, from: answer).id
     }
 
-    /// - Throws: `Refused` if there is no such file, or its time is over.
+    /// Returns the contents of an uploaded file.
+    ///
+    /// - Throws: `Refused` if the file does not exist or has expired.
     public func download(_ id: String) async throws -> Data {
         try await cluster.ask("GET", "/api/files/\(try Self.segment(id))", wait: Self.fileTime)
     }
@@ -79,7 +89,7 @@ extension Client {
         // A proxy may undo the escapes, and then follows the dots to another route.
         let hasDots = name.utf8.split(separator: UInt8(ascii: "/")).contains { "..".utf8.starts(with: $0) }
         guard !name.isEmpty, !hasDots, let text = name.addingPercentEncoding(withAllowedCharacters: plain) else {
-            throw Refused(status: 0, detail: "\"\(name)\" can be no name and no id")
+            throw Refused(status: 0, detail: "\"\(name)\" is not a valid name or ID")
         }
         return text
     }

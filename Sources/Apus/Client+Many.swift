@@ -1,12 +1,16 @@
 import Foundation
 
 extension Client {
-    /// Submits many tasks at once, and returns when all of them are safe: in their order, however many there are. If an answer is lost, or a
-    /// node has no room for some of them, those are sent again. There is one task for each all the same.
+    /// Submits any number of tasks in order, and returns once all of them are durably stored.
     ///
-    /// - Parameter options: of each of them. An `idempotencyKey` is followed by the place of the task, as `import-7/0`, `import-7/1`: after
-    ///   a crash the program can submit the same again.
-    /// - Throws: `PartlyRefused` if some were accepted, and others cannot be; what is wrong with the first one if none was accepted.
+    /// If a response is lost or a node is at capacity, the client resends the affected tasks without creating
+    /// duplicates.
+    ///
+    /// - Parameters:
+    ///   - tasks: The tasks to submit.
+    ///   - options: Options for every task. The index of each task is appended to `idempotencyKey` (`import-7/0`,
+    ///     `import-7/1` and so on), so a program can safely repeat the call after a crash.
+    /// - Throws: `PartlyRefused` if only some tasks were accepted, or the first task's error if none was.
     @discardableResult
     public func submit<Parameters: TaskParameters>(
         contentsOf tasks: some Sequence<Parameters>, options: TaskOptions = TaskOptions()
@@ -37,7 +41,7 @@ extension Client {
             for (body, result) in zip(part, results) {
                 ids[body.place] = result.id
                 refused[body.place] =
-                    result.id == nil ? result.error?.error ?? Unavailable(reason: "no word of it") : nil
+                    result.id == nil ? result.error?.error ?? Unavailable(reason: "the response has neither an ID nor an error for this task") : nil
                 if refused[body.place] is Unavailable { again.append(body) }
             }
             if try await patience.allows(again: again.count, of: part.count) { bodies = again + bodies }
@@ -51,15 +55,15 @@ extension Client {
     }
 }
 
-/// Some of many tasks were not accepted. The others are safe, and go on.
+/// An error that reports that only some tasks of a batch were accepted. The accepted tasks run normally.
 public struct PartlyRefused: Error, Sendable, CustomStringConvertible {
-    /// The ids of those that were, by their places.
+    /// The IDs of the accepted tasks, keyed by their index in the batch.
     public let accepted: [Int: String]
-    /// `Refused` or `Unavailable`, by their places.
+    /// The `Refused` or `Unavailable` error of each remaining task, keyed by its index in the batch.
     public let refused: [Int: any Error]
 
     public var description: String {
-        let first = refused.min { $0.key < $1.key }.map { "; the first one is number \($0.key): \($0.value)" } ?? ""
+        let first = refused.min { $0.key < $1.key }.map { "; the first error is at index \($0.key): \($0.value)" } ?? ""
         return "\(refused.count) of \(accepted.count + refused.count) tasks were not accepted\(first)"
     }
 }
@@ -101,7 +105,7 @@ private enum Batch {
         let answer = try await cluster.ask("POST", "/api/tasks/batch", body, headers: headers, wait: .seconds(20))
         let results = try JSONDecoder().decode(Answer.self, from: answer).results
         guard results.count == bodies.count else {
-            throw Unavailable(reason: "a node told of \(results.count) tasks instead of \(bodies.count)")
+            throw Unavailable(reason: "the batch response has \(results.count) results, expected \(bodies.count)")
         }
         return results
     }

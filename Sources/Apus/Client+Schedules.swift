@@ -1,18 +1,22 @@
 public import Foundation
 
 extension Client {
-    /// Has a task submitted again and again, with no process to look after that. A schedule of this name is changed; the same one again
-    /// changes nothing, so a program can say it whenever it starts.
+    /// Creates or updates a schedule, which makes the cluster submit a task periodically.
+    ///
+    /// Repeating the call with the same arguments has no effect, so a program can call it on every start.
     ///
     ///     try await client.schedule("nightly", .cron("0 3 * * *", in: "Europe/Zurich"), Report())
     ///
     /// - Parameters:
-    ///   - name: lower-case letters, digits, `.`, `_` and `-`.
-    ///   - options: without a time, keys and dependencies, since each firing is a task of its own.
-    ///   - overlap: what becomes of a firing while the task of an earlier one is open.
-    ///   - catchUp: which firings are made up for that nobody could decide about in time.
-    ///   - jitter: each task starts up to so much later.
-    ///   - isPaused: nil: as it is.
+    ///   - name: The name of the schedule. It may contain lowercase letters, digits, `.`, `_` and `-`.
+    ///   - times: When the schedule fires.
+    ///   - parameters: The task to submit.
+    ///   - options: Options for each task. Start times, keys and dependencies are not allowed, because each run is a
+    ///     separate task.
+    ///   - overlap: What to do if the task of an earlier run is still unfinished.
+    ///   - catchUp: Which missed runs to make up, for example after an outage.
+    ///   - jitter: The maximum random delay added to each task.
+    ///   - isPaused: Whether the schedule is paused. Pass `nil` to keep its current state.
     @discardableResult
     public func schedule<Parameters: TaskParameters>(
         _ name: String, _ times: Schedule.Times, _ parameters: Parameters, options: TaskOptions = TaskOptions(),
@@ -30,7 +34,7 @@ extension Client {
         return try JSON.decoder().decode(Schedule.self, from: answer)
     }
 
-    /// Nil: there is none of this name.
+    /// Returns the schedule with this name, or `nil` if it does not exist.
     public func schedule(_ name: String) async throws -> Schedule? {
         do {
             return try JSON.decoder().decode(Schedule.self, from: try await cluster.ask("GET", Schedule.path(name)))
@@ -39,13 +43,13 @@ extension Client {
         }
     }
 
-    /// All of the cluster, by their names.
+    /// Returns all schedules in the cluster, sorted by name.
     public func schedules() async throws -> [Schedule] {
         struct Answer: Decodable { var schedules: [Schedule] }
         return try JSON.decoder().decode(Answer.self, from: try await cluster.ask("GET", "/api/schedules")).schedules
     }
 
-    /// Ends a schedule, if there is one of this name. Tasks that it has submitted go on.
+    /// Deletes a schedule if it exists. Tasks that it has already submitted are not affected.
     public func removeSchedule(_ name: String) async throws {
         do { _ = try await cluster.ask("DELETE", Schedule.path(name)) } catch let error as Refused
             where error.status == 404
@@ -54,32 +58,34 @@ extension Client {
 }
 
 extension Client {
-    /// What the cluster says of a schedule.
+    /// A schedule as reported by the cluster.
     public struct Schedule: Decodable, Sendable {
         /// When a schedule fires.
         public enum Times: Hashable, Sendable {
-            /// `minute hour day month weekday`; of six fields the first is the second. In a time zone such as `Europe/Zurich`.
+            /// A cron expression (`minute hour day month weekday`, optionally preceded by seconds), evaluated in a time
+            /// zone such as `Europe/Zurich`.
             case cron(String, in: String = "UTC")
-            /// At least a second, counted from the last change of the schedule.
+            /// A fixed interval of at least one second, counted from the last change to the schedule.
             case every(Duration)
         }
 
-        /// While the task of an earlier firing is open.
+        /// What to do when a schedule fires while the task of an earlier run is still unfinished.
         public enum Overlap: String, Codable, Sendable {
-            /// The new task is left out.
+            /// Skip the new run.
             case skip
-            /// It waits.
+            /// Run the new task after the earlier one finishes.
             case queue
-            /// It runs, and the open one is cancelled.
+            /// Cancel the earlier task and run the new one.
             case replace
         }
 
-        /// Firings that are over a minute late.
+        /// Which missed runs to make up. A run counts as missed when it is more than a minute late.
         public enum CatchUp: String, Codable, Sendable {
+            /// Skip all missed runs.
             case none
-            /// The last one.
+            /// Make up only the most recent missed run.
             case one
-            /// Up to 100 of the last 7 days.
+            /// Make up as many as 100 missed runs from the last 7 days.
             case all
         }
 
@@ -92,9 +98,9 @@ extension Client {
         public let times: Times
         public let isPaused: Bool
         public let taskType: String
-        /// Its next firings.
+        /// The next times at which the schedule fires.
         public let next: [Date]
-        /// Why it does not fire, if it should.
+        /// The reason why the schedule cannot fire, or `nil` if it is working.
         public let problem: String?
 
         private enum CodingKeys: String, CodingKey {

@@ -1,18 +1,22 @@
 public import Foundation
 
-/// Submits tasks, and gets their results, from any node of a cluster.
+/// Submits tasks to a cluster and fetches their results. Any node can serve any request.
 public struct Client: Sendable {
     let cluster: any Cluster
 
+    /// Creates a client that fails over between the given nodes.
+    ///
     /// - Parameters:
-    ///   - nodes: as `http://127.0.0.1:8000`; none: those of the environment's `APUS_URL`.
-    ///   - token: for a cluster that wants one; nil: that of the environment's `APUS_TOKEN`, if there is one.
+    ///   - nodes: Node URLs such as `http://127.0.0.1:8000`. The default is the `APUS_URL` environment variable.
+    ///   - token: The API token, if the cluster requires one. The default is the `APUS_TOKEN` environment variable.
     public init(_ nodes: String..., token: String? = nil) { self.init(cluster: Nodes(nodes, token: token)) }
 
     package init(cluster: any Cluster) { self.cluster = cluster }
 
-    /// Returns once the task is safe. If an answer is lost the next node is asked under the same key: there is one task all
-    /// the same.
+    /// Submits a task, and returns once it is durably stored.
+    ///
+    /// If a response is lost, the client retries on the next node with the same idempotency key, so only one task is
+    /// created.
     @discardableResult
     public func submit<Parameters: TaskParameters>(
         _ parameters: Parameters, options: TaskOptions = TaskOptions()
@@ -25,15 +29,15 @@ public struct Client: Sendable {
         return TaskHandle(id: try JSONDecoder().decode(Accepted.self, from: answer).id, cluster: cluster)
     }
 
-    /// Everything else that nodes can do: `client.call("PATCH", "/api/queues/mail", ["rate_limit": 5])`.
+    /// Calls any route of the HTTP API, for example `client.call("PATCH", "/api/queues/mail", ["rate_limit": 5])`.
     ///
-    /// - Returns: the answer, as JSON.
+    /// - Returns: The JSON response body.
     @discardableResult
     public func call(_ method: String, _ path: String, _ body: (any Encodable & Sendable)? = nil) async throws -> Data {
         try await cluster.ask(method, path, try body.map { try JSON.encoder().encode($0) })
     }
 
-    /// A task that was submitted before, perhaps by another process.
+    /// Returns a handle for an existing task, which may have been submitted by another process.
     public func task<Parameters: TaskParameters>(_ type: Parameters.Type, id: String) -> TaskHandle<Parameters> {
         TaskHandle(id: id, cluster: cluster)
     }

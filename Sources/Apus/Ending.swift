@@ -30,12 +30,12 @@ enum Ending: Sendable {
         } catch let error as PermanentError {
             self = .failed(type: "permanent", message: error.description, isRetryable: false, after: nil)
         } catch let error as RetryAfter {
-            self = .failed(type: "retry_after", message: error.description, isRetryable: true, after: error.rest)
+            self = .failed(type: "retry_after", message: error.description, isRetryable: true, after: error.delay)
         } catch {
             var (type, message) = ("\(Swift.type(of: error))", "\(error)")
             if !task.isReadable, let error = error as? DecodingError {
                 type = "invalid_payload"
-                message = "the payload is not what the handler of \"\(task.taskType)\" takes: \(error.problem)"
+                message = "cannot decode the payload of task type \"\(task.taskType)\": \(error.problem)"
             }
             // What cannot be read may be readable for a newer worker.
             self = .failed(type: type, message: message, isRetryable: task.kind?.isFinal(error) != true, after: nil)
@@ -46,10 +46,10 @@ enum Ending: Sendable {
         do {
             let result = try JSON.encoder(hasTextDates: hasTextDates).encode(Document(value: output))
             guard result.count > resultBytes else { return .completed(result) }
-            let message = "the result has \(result.count) bytes, more than the \(resultBytes) that are kept"
+            let message = "the result is \(result.count) bytes, which exceeds the limit of \(resultBytes)"
             return .failed(type: "result_too_large", message: message, isRetryable: false, after: nil)
         } catch EncodingError.invalidValue(let value, let context) {
-            let message = "\(context.codingPath.place(below: "result")) is \(value), which JSON does not have"
+            let message = "\(context.codingPath.place(below: "result")) is \(value), which cannot be encoded as JSON"
             return .failed(type: "result_not_json", message: message, isRetryable: false, after: nil)
         } catch {
             return .failed(type: "\(Swift.type(of: error))", message: "\(error)", isRetryable: true, after: nil)

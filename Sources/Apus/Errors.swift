@@ -1,8 +1,9 @@
-/// The cluster does not take a request, and will not: what is wrong with it.
+/// An error that reports that a request was rejected. Retrying the same request will not help.
 public struct Refused: Error, Sendable, CustomStringConvertible {
-    /// Of HTTP; 0: no node was asked, since none is named by an address.
+    /// The HTTP status, or 0 if the client rejected the request before sending it, for example because of an invalid
+    /// URL.
     public let status: Int
-    /// The problem as the node has described it (RFC 9457).
+    /// The `detail` of the node's error response (RFC 9457), including any field errors.
     public let detail: String
 
     package init(status: Int, detail: String) {
@@ -10,24 +11,25 @@ public struct Refused: Error, Sendable, CustomStringConvertible {
         self.detail = detail
     }
 
-    public var description: String { status == 0 ? detail : "refused (\(status)): \(detail)" }
+    public var description: String { status == 0 ? detail : "request rejected (HTTP \(status)): \(detail)" }
 }
 
-/// No node could answer in time, and why.
+/// An error that reports that no node could serve a request before the timeout.
 public struct Unavailable: Error, Sendable, CustomStringConvertible {
+    /// The cause of the last failed attempt.
     public let reason: String
 
     package init(reason: String) { self.reason = reason }
 
-    public var description: String { "no node answers: \(reason)" }
+    public var description: String { "the cluster is unavailable: \(reason)" }
 }
 
-/// A task that was waited for has no result.
+/// An error that reports that an awaited task finished without a result.
 public struct TaskFailed: Error, Sendable, CustomStringConvertible {
     public let id: String
-    /// `failed`, `cancelled` or `expired`; `completed` if the result was lost.
+    /// `failed`, `cancelled` or `expired`, or `completed` if the task succeeded but its result was lost.
     public let status: String
-    /// A stable word, and a sentence.
+    /// The task's machine-readable error type and its error message.
     public let failure: (type: String, message: String)?
 
     public var description: String {
@@ -35,27 +37,32 @@ public struct TaskFailed: Error, Sendable, CustomStringConvertible {
     }
 }
 
-/// A task that was waited for has not ended in time. It goes on.
-public struct StillOpen: Error, Sendable {
+/// An error that reports a timeout while waiting for a task or workflow. The task or workflow is not cancelled.
+public struct WaitTimedOut: Error, Sendable, CustomStringConvertible {
     public let id: String
 
     package init(id: String) { self.id = id }
+
+    public var description: String { "timed out waiting for \(id) to finish" }
 }
 
-/// Thrown by a handler: no retry can help.
+/// An error that a handler throws to fail its task without further retries.
 public struct PermanentError: Error, Sendable, CustomStringConvertible {
     public let description: String
 
     public init(_ description: String) { self.description = description }
 }
 
-/// Thrown by a handler: to be tried again after this time, whatever the task's policy says. It costs a retry.
+/// An error that a handler throws to retry its task after a specific delay, overriding the task's backoff.
+///
+/// The attempt counts toward the task's retry limit. To wait without using a retry, throw `Later`.
 public struct RetryAfter: Error, Sendable, CustomStringConvertible {
-    public let rest: Duration
+    /// The delay before the next attempt, capped at one day.
+    public let delay: Duration
     public let description: String
 
-    public init(_ rest: Duration, _ description: String = "the handler wants to be called later") {
-        self.rest = rest
+    public init(_ delay: Duration, _ description: String = "the handler requested a delayed retry") {
+        self.delay = delay
         self.description = description
     }
 }

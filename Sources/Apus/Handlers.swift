@@ -1,12 +1,12 @@
 import Foundation
 public import Logging
 
-/// What a worker does for tasks: a function for each kind of them. Complete before anything runs.
+/// The functions that run tasks, one per task type. Register all handlers before creating a worker or node.
 public struct Handlers: Sendable {
-    /// The handler of a task, with what is around it.
+    /// The rest of the middleware chain, ending in the task's handler.
     public typealias Next = @Sendable (any TaskParameters, TaskContext) async throws -> any Codable & Sendable
-    /// A function around each attempt. It returns what the attempt returns.
-    public typealias Around =
+    /// A function that wraps each attempt and returns the attempt's result.
+    public typealias Middleware =
         @Sendable (any TaskParameters, TaskContext, @escaping Next) async throws -> any Codable & Sendable
 
     struct Kind: Sendable {
@@ -19,13 +19,13 @@ public struct Handlers: Sendable {
     }
 
     private(set) var kinds: [String: Kind] = [:]
-    private var around: [Around] = []
+    private var around: [Middleware] = []
 
     public init() {}
 
-    /// Has `run` called for each task of this kind.
+    /// Registers the handler for a task type.
     ///
-    /// - Precondition: there is none yet, under this name or a former one.
+    /// - Precondition: No handler is registered yet for the type's name or any of its former names.
     @_disfavoredOverload  // A closure that only throws could be of either kind.
     public mutating func add<Parameters: TaskParameters>(
         _ type: Parameters.Type,
@@ -43,17 +43,17 @@ public struct Handlers: Sendable {
             run: { task, context in
                 guard let parameters = task as? Parameters else {
                     throw PermanentError(
-                        "what is around the handler of \(Parameters.self) gave it a \(Swift.type(of: task))")
+                        "middleware passed a \(Swift.type(of: task)) to the handler of \(Parameters.self)")
                 }
                 return try await run(parameters, context)
             }, isFinal: { Parameters.isFinal($0) }, hasTextDates: Parameters.hasTextDates, chunk: chunk)
         for name in [type.taskType] + type.formerTypes {
-            precondition(kinds[name] == nil, "there is a handler for \"\(name)\" already")
+            precondition(kinds[name] == nil, "a handler for \"\(name)\" is already registered")
             kinds[name] = kind
         }
     }
 
-    /// The same for tasks that return nothing.
+    /// Registers the handler for a task type that returns no result.
     public mutating func add<Parameters: TaskParameters>(
         _ type: Parameters.Type, _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Void
     ) where Parameters.Output == NoOutput {
@@ -63,8 +63,9 @@ public struct Handlers: Sendable {
         }
     }
 
-    /// Puts a function around each attempt, whatever its kind. The first one is the outermost. It sees what the attempt throws, and may
-    /// throw something else.
+    /// Adds middleware that wraps every attempt of every task type.
+    ///
+    /// The first middleware added is the outermost. Middleware can catch the handler's error and throw a different one.
     ///
     ///     handlers.use { task, context, next in
     ///         let begin = ContinuousClock.now
@@ -72,10 +73,10 @@ public struct Handlers: Sendable {
     ///         return try await next(task, context)
     ///     }
     ///
-    /// It is not called for a task whose parameters cannot be read.
-    public mutating func use(_ around: @escaping Around) { self.around.append(around) }
+    /// Middleware is not called for a task whose payload cannot be decoded.
+    public mutating func use(_ middleware: @escaping Middleware) { around.append(middleware) }
 
-    /// Ascending.
+    /// The names of the registered task types, in ascending order.
     public var taskTypes: [String] { kinds.keys.sorted() }
 
     /// How many tasks of a type are handled together.
@@ -96,23 +97,27 @@ public struct Handlers: Sendable {
     }
 }
 
-/// What a handler may know of the attempt that it runs. Its Swift task is cancelled when nobody needs the result any more.
+/// Information about the running attempt, passed to its handler.
+///
+/// The handler's Swift task is cancelled when the Apus task is cancelled, times out or loses its lease.
 public struct TaskContext: Sendable {
+    /// The ID of the task.
     public let id: String
     public let taskType: String
     public let queue: String
-    /// 1 is the first.
+    /// The attempt number, starting at 1.
     public let attempt: Int
-    /// Greater in each later attempt: for systems that can refuse what is older.
+    /// A fencing token that increases with each attempt. External systems can use it to reject writes from stale
+    /// attempts.
     public let token: String
-    /// When the time of the attempt is up.
+    /// The time at which this attempt times out.
     public let deadline: ContinuousClock.Instant
     public let metadata: [String: String]
-    /// How the tasks ended that this one has waited for, in the order of its `dependsOn`.
+    /// The task's dependencies and their results, in the order of `dependsOn`.
     public let parents: [Parent]
-    /// Has the task, its type and the attempt as metadata.
+    /// A logger with the task ID, task type and attempt number in its metadata.
     public let logger: Logger
-    /// Submits further tasks to the same cluster.
+    /// A client for submitting more tasks to the same cluster.
     public let client: Client
     /// What an earlier attempt has saved: JSON; empty: nothing.
     let checkpoint: Data
@@ -124,20 +129,27 @@ public struct TaskContext: Sendable {
     let company: (place: Int, count: Int)?
     let ending: Flag
 
-    /// Whether the worker is to end. A long handler may save how far it is and throw `CancellationError`: then its task goes on elsewhere at
-    /// once. One that does not look at this has the worker's `stopTime`.
+    /// Whether the worker is shutting down.
+    ///
+    /// A long-running handler can save a checkpoint and throw `CancellationError`, so that another worker resumes the
+    /// task immediately. Otherwise the handler has until the worker's `shutdownTimeout` to finish.
     public var isStopping: Bool { ending.isSet }
 
-    /// Says how far the attempt is, of 1, to those who look at the task. Neither waits nor fails: as often as you like.
+    /// Reports the attempt's progress as a fraction from 0 to 1, with an optional note.
+    ///
+    /// This method never blocks or fails, and updates are sent at most once per second, so it is safe to call often.
     public func progress(_ fraction: Double, _ note: String? = nil) { voice.progress(fraction, note) }
 
-    /// Leaves something for the next attempt, in case that this one does not end: at most 4 KiB as JSON. Returns once it is
-    /// safe. It costs about as much as a task that is submitted: save each second, not each row.
+    /// Saves a checkpoint from which a later attempt can resume, and returns once it is durably stored.
     ///
-    /// - Throws: `CancellationError` if nobody needs the result any more, `Unavailable` if no node can take it.
+    /// A checkpoint is limited to 4 KiB of JSON. Saving one costs about as much as submitting a task, so save about
+    /// once per second rather than for every item.
+    ///
+    /// - Throws: `CancellationError` if the attempt is no longer current, or `Unavailable` if no node can store the
+    ///   checkpoint.
     public func save(_ checkpoint: some Encodable & Sendable) async throws { try await voice.save(checkpoint) }
 
-    /// What an earlier attempt has saved, if any has.
+    /// Returns the last checkpoint saved by an earlier attempt, or `nil` if there is none.
     public func saved<Checkpoint: Decodable>(_ type: Checkpoint.Type) throws -> Checkpoint? {
         checkpoint.isEmpty ? nil : try JSON.decoder().decode(type, from: checkpoint)
     }

@@ -47,7 +47,7 @@ package enum JSON {
     static let textDates = userKey("dates")
 
     static func userKey(_ name: String) -> CodingUserInfoKey {
-        guard let key = CodingUserInfoKey(rawValue: name) else { preconditionFailure("any text is a key") }
+        guard let key = CodingUserInfoKey(rawValue: name) else { preconditionFailure("every string is a valid CodingUserInfoKey") }
         return key
     }
 }

@@ -92,7 +92,7 @@ struct LeasedTask: Decodable {
         let handlers = decoder.userInfo[LeaseAnswer.handlers] as? Handlers
         kind = handlers?.kinds[taskType]
         guard let handlers, let kind else {
-            call = .failure(PermanentError("no handler for \"\(taskType)\""))
+            call = .failure(PermanentError("no handler is registered for task type \"\(taskType)\""))
             hasTextDates = false
             return
         }

@@ -39,12 +39,12 @@ final class Nodes: Cluster {
             guard let url = URL(string: text), url.scheme == "http" || url.scheme == "https", url.host != nil else {
                 throw Refused(
                     status: 0,
-                    detail: "\"\(text)\" is no address of a node: expected one such as http://127.0.0.1:8000")
+                    detail: "\"\(text)\" is not a valid node URL; expected a URL such as http://127.0.0.1:8000")
             }
             urls.append(url)
         }
         guard !urls.isEmpty else {
-            throw Refused(status: 0, detail: "name a node, such as http://127.0.0.1:8000, or set APUS_URL")
+            throw Refused(status: 0, detail: "no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
         }
         return urls
     }
@@ -63,7 +63,10 @@ final class Nodes: Cluster {
         if !token.isEmpty {
             guard token.hasPrefix("apus_"), token.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
                 throw Refused(
-                    status: 0, detail: "the token (APUS_TOKEN) is none: expected one word that begins with apus_")
+                    status: 0, detail: """
+                        the API token (APUS_TOKEN) is malformed; it must start with apus_ and contain only \
+                        printable ASCII characters without spaces
+                        """)
             }
             request.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
         }
@@ -80,7 +83,7 @@ final class Nodes: Cluster {
             throw Unavailable(reason: "\(urls[index]): \(error.localizedDescription)")
         }
         guard let status = (response as? HTTPURLResponse)?.statusCode else {
-            throw Unavailable(reason: "\(urls[index]) does not speak HTTP")
+            throw Unavailable(reason: "\(urls[index]) did not return an HTTP response")
         }
         guard status >= 300 else { return data }
         let error = Problem.error(status, data)

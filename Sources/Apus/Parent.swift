@@ -1,11 +1,13 @@
 import Foundation
 
-/// A task that another one has waited for.
+/// A dependency of the running task.
 public struct Parent: Sendable {
     public let id: String
-    /// `completed`, `failed`, `cancelled`, `expired` or `lost`; nil: it had not ended when enough of the others had.
+    /// `completed`, `failed`, `cancelled`, `expired` or `lost`, or `nil` if the dependency was still unfinished when
+    /// the running task was released to start.
     public let status: String?
-    /// What its workflow calls it, if it is read in pages.
+    /// The dependency's step name in its workflow. It is set only for dependencies that `TaskContext.results()` fetches
+    /// in pages.
     public let ref: String?
     private let known: AnyJSON?
     private let cluster: any Cluster
@@ -49,7 +51,7 @@ public struct Parent: Sendable {
         self.cluster = cluster
     }
 
-    /// What it returned. One that has not completed has `null`.
+    /// Decodes the dependency's result. If the dependency did not complete, the result is JSON `null`.
     public func result<Output: Decodable>(_ type: Output.Type) async throws -> Output {
         var result = known
         if result == nil, status == "completed" {

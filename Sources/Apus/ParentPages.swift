@@ -1,9 +1,10 @@
 import Foundation
 
 extension TaskContext {
-    /// How the tasks ended that this one has waited for, however many they are. They are read page by page.
+    /// Returns all dependencies of the task, fetching them page by page.
     ///
-    /// Of a step that joins a group these are the steps of the group. Of a callback they are all last steps. Else they are `parents`.
+    /// For a step that joins a group, these are the steps of the group. For a workflow callback, they are the
+    /// workflow's final steps. For any other task, they are the same as `parents`.
     ///
     ///     for try await page in context.results() { sum += try await page.result(Int.self) }
     public func results() -> ParentPages {
@@ -13,7 +14,7 @@ extension TaskContext {
     }
 }
 
-/// What `TaskContext.results` returns.
+/// An asynchronous sequence of a task's dependencies, returned by `TaskContext.results()`.
 public struct ParentPages: AsyncSequence, Sendable {
     let known: [Parent]
     /// Nil: there are no others.

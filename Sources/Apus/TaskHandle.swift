@@ -1,16 +1,16 @@
 import Foundation
 
-/// A task that the cluster has.
+/// A reference to a submitted task.
 public struct TaskHandle<Parameters: TaskParameters>: Sendable {
     public let id: String
     let cluster: any Cluster
 
     private var path: String { get throws { "/api/tasks/\(try Client.segment(id))" } }
 
-    /// Waits for its end.
+    /// Waits for the task to finish and returns its result.
     ///
-    /// - Throws: `TaskFailed` if it ends without a result, or that is lost; `StillOpen` if it does not end in time; `Unavailable` if the
-    ///   nodes that keep a large result do not answer.
+    /// - Throws: `TaskFailed` if the task finishes without a result or its result was lost, `WaitTimedOut` if it does
+    ///   not finish within `timeout`, or `Unavailable` if the nodes that store a large result are unreachable.
     public func result(timeout: Duration = .seconds(60)) async throws -> Parameters.Output {
         let deadline = ContinuousClock.now + timeout
         while true {
@@ -27,17 +27,17 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
             case "failed", "cancelled", "expired":
                 throw TaskFailed(id: id, status: state.status, failure: state.error.map { ($0.type, $0.message) })
             default:
-                guard ContinuousClock.now < deadline else { throw StillOpen(id: id) }
+                guard ContinuousClock.now < deadline else { throw WaitTimedOut(id: id) }
             }
         }
     }
 
-    /// Has it end without a result. If it runs, its handler is told to stop.
+    /// Cancels the task. If it is running, its handler is asked to stop.
     public func cancel() async throws { _ = try await cluster.ask("DELETE", path) }
 
-    /// Begins a new run of a task that has failed, was cancelled, or has expired. A step takes its workflow along.
+    /// Retries a failed, cancelled or expired task. Retrying a workflow step also resumes its workflow.
     ///
-    /// - Parameter parameters: instead of those that it had.
+    /// - Parameter parameters: A new payload, or `nil` to keep the current one.
     public func retry(with parameters: Parameters? = nil) async throws {
         let encoder = JSON.encoder(hasTextDates: Parameters.hasTextDates)
         _ = try await cluster.ask(

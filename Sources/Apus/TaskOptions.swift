@@ -1,54 +1,65 @@
 public import Foundation
 
-/// What can be said of a task beside its parameters. What is nil is as its type says, then as its queue says, or as everywhere.
+/// Options for submitting a task.
+///
+/// An option that is `nil` falls back to the default of the task type, then of the queue, and then to the built-in
+/// default.
 public struct TaskOptions: Encodable, Hashable, Sendable {
+    /// The name of the task's queue.
     public var queue: String?
-    /// 1...10, 10 first.
+    /// The priority from 1 to 10. Higher priorities run first.
     public var priority: Int?
-    /// Not started before so many seconds.
+    /// The number of seconds to wait before the task may start.
     public var delay: Double?
-    /// Not started before; instead of `delay`.
+    /// The earliest time at which the task may start. Use either this or `delay`.
     public var runAt: Date?
-    /// Not started after so many seconds.
+    /// The number of seconds after which the task expires if it has not started.
     public var expiresIn: Double?
-    /// Not started after; instead of `expiresIn`.
+    /// The time at which the task expires if it has not started. Use either this or `expiresIn`.
     public var expiresAt: Date?
+    /// The maximum number of retries after the first attempt.
     public var maxRetries: Int?
-    /// Seconds that one attempt may take.
+    /// The timeout of each attempt, in seconds.
     public var timeout: Double?
-    /// How long it rests before it is tried again.
+    /// The backoff between retries.
     public var retry: RetryPolicy?
-    /// For how many seconds its outcome is kept.
+    /// How long the result or error is kept, in seconds.
     public var resultTTL: Double?
-    /// One task for all requests with the same key and the same parameters.
+    /// A key that makes the submission idempotent: repeating it with the same key and parameters returns the same task.
     public var idempotencyKey: String?
-    /// For how many seconds the key is kept after the task may start. Nil: a day, or 10 minutes if no key was given.
+    /// How long the idempotency key is kept after the task becomes due, in seconds. The default is one day, or 10
+    /// minutes for a key that the library generates.
     public var idempotencyWindow: Double?
-    /// Tasks with the same key run one at a time, in their order.
+    /// Tasks with the same ordering key run one at a time, in the order of submission.
     public var orderingKey: String?
-    /// Keys take turns within their queue and priority.
+    /// Within a queue and priority, tasks are served round-robin by fairness key, such as a customer ID.
     public var fairnessKey: String?
+    /// Labels that the handler can read and that task lists can filter by.
     public var metadata: [String: String]?
-    /// Who submits it, as lists of tasks show it.
+    /// The name of the submitter, shown in task lists.
     public var submittedBy: String?
-    /// Not started before these tasks have completed. Their results are in `TaskContext.parents`.
+    /// The IDs of tasks that must complete before this task starts. Their results are in `TaskContext.parents`.
     public var dependsOn: [String]?
-    /// Not started before these signals have come. Their values are in `TaskContext.parents`, behind those of `dependsOn`.
+    /// The names of signals that must arrive before this task starts. Their values are in `TaskContext.parents`, after
+    /// the results of `dependsOn`.
     public var signals: [String]?
-    /// What becomes of it when one of those has not completed. Nil: it fails.
+    /// What to do if a dependency does not complete. The default is `.fail`.
     public var onDependencyFailure: FailurePolicy?
-    /// Told how the task has ended.
+    /// A webhook URL that the cluster calls when the task finishes.
     public var callbackURL: String?
-    /// Whether it may be started only once, though it is lost then if its worker is.
+    /// Whether the task starts at most once. If its worker dies, such a task is not run again.
     public var isAtMostOnce = false
-    /// A task with the same key that has not begun takes this one in. The handle is that of the earlier task then.
+    /// A deduplication key. The submission is merged into a pending task with the same key, and the returned handle
+    /// refers to that task.
     public var unique: Unique?
 
+    /// What happens to a task when one of its dependencies does not complete.
     public enum FailurePolicy: String, Encodable, Hashable, Sendable {
-        /// It fails, too: a dead letter.
+        /// The task fails and becomes a dead letter.
         case fail
-        /// It runs when all of them have ended, however.
+        /// The task runs once all dependencies have finished, whether or not they succeeded.
         case run
+        /// The task is cancelled.
         case cancel
     }
 
@@ -163,33 +174,33 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
 }
 
 extension TaskOptions {
-    /// How long a task rests before it is tried again. All times are seconds; what is nil is as everywhere.
+    /// The backoff between retries. Times are in seconds, and `nil` selects the built-in default.
     public struct RetryPolicy: Codable, Hashable, Sendable {
         private var backoff: String
-        /// Before the first retry.
+        /// The delay before the first retry.
         public private(set) var base: Double?
-        /// Of the longest rest.
+        /// The maximum delay.
         public private(set) var max: Double?
-        /// Each rest is made up to so much longer or shorter, at random: 0.2 is a fifth.
+        /// The random variation of each delay. For example, 0.2 means up to 20% longer or shorter.
         public private(set) var jitter: Double?
 
-        /// `base`, and twice as long each time.
+        /// A delay that starts at `base` and doubles with each retry.
         public static func exponential(base: Double? = nil, max: Double? = nil, jitter: Double? = nil) -> RetryPolicy {
             RetryPolicy(backoff: "exponential", base: base, max: max, jitter: jitter)
         }
 
-        /// Once, twice, three times `base`.
+        /// A delay that starts at `base` and grows by `base` with each retry.
         public static func linear(base: Double? = nil, max: Double? = nil, jitter: Double? = nil) -> RetryPolicy {
             RetryPolicy(backoff: "linear", base: base, max: max, jitter: jitter)
         }
 
-        /// The same each time.
+        /// The same delay before every retry.
         public static func fixed(_ seconds: Double, jitter: Double? = nil) -> RetryPolicy {
             RetryPolicy(backoff: "fixed", base: seconds, jitter: jitter)
         }
 
-        /// No rest.
-        public static let atOnce = RetryPolicy(backoff: "none")
+        /// No delay between retries.
+        public static let immediate = RetryPolicy(backoff: "none")
 
         /// Before the attempt that follows so many, without the jitter.
         package func rest(after attempts: Int) -> Double {

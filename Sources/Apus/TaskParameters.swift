@@ -1,4 +1,4 @@
-/// A kind of task: what it is given, and what it returns. Both go as JSON.
+/// Defines a task type: its name, its payload and its result. The payload and the result are encoded as JSON.
 ///
 ///     struct Resize: TaskParameters {
 ///         static let taskType = "resize"
@@ -7,16 +7,19 @@
 ///         var path: String
 ///     }
 public protocol TaskParameters: Codable, Sendable {
+    /// The type of the task's result.
     associatedtype Output: Codable & Sendable = NoOutput
-    /// By which the cluster knows it, whatever the type is called in Swift.
+    /// The name of the task type in the cluster, independent of the Swift type's name.
     static var taskType: String { get }
-    /// Names that it had before: tasks that wait under them are served, too.
+    /// Previous names of the task type. The handler also runs tasks that were submitted under these names.
     static var formerTypes: [String] { get }
-    /// What its tasks ask for, unless a submission says otherwise.
+    /// Default options for tasks of this type. Options passed to `submit` override them.
     static var options: TaskOptions { get }
-    /// Whether no retry can help after this error of its handler, or of what is around that.
+    /// Returns whether an error from the handler or middleware should fail the task without further retries.
     static func isFinal(_ error: any Error) -> Bool
-    /// Whether each `Date` goes as RFC 3339, as workers in other languages read it. Swift programs read that since version 1.2.
+    /// Whether `Date` values are encoded as RFC 3339 strings, as workers in other languages expect.
+    ///
+    /// Swift workers need version 1.2 or later to decode them.
     static var hasTextDates: Bool { get }
 }
 
@@ -27,7 +30,7 @@ extension TaskParameters {
     public static var hasTextDates: Bool { false }
 }
 
-/// The output of a task that returns nothing: `null`.
+/// The result of a task that returns nothing, encoded as JSON `null`.
 public struct NoOutput: Codable, Hashable, Sendable {
     public init() {}
     public init(from decoder: any Decoder) throws {}

@@ -1,12 +1,15 @@
 extension TaskOptions {
-    /// One task for many requests. A key is one among those of its queue and type; `{{payload.NAME}}` in it stands for that value.
+    /// A deduplication key and the policy for merging submissions that share it.
+    ///
+    /// Keys are scoped to a queue and task type. `{{payload.NAME}}` in a key is replaced by that field of the payload.
     public struct Unique: Encodable, Hashable, Sendable {
-        /// How long a key counts.
+        /// How long duplicates are merged into the existing task.
         public enum Until: Encodable, Hashable, Sendable {
-            /// Until the task begins. The next one waits behind it.
+            /// Until the task starts. A later submission creates a new task, which runs after this one.
             case start
+            /// Until the task finishes.
             case end
-            /// From its submission.
+            /// For this many seconds after the task was submitted.
             case seconds(Double)
 
             public func encode(to encoder: any Encoder) throws {
@@ -32,30 +35,35 @@ extension TaskOptions {
             case atMost = "at_most"
         }
 
-        /// The first request stays as it is.
+        /// Keeps the first submission and ignores duplicates.
         public static func keep(_ key: String, until: Until = .start) -> Unique {
             Unique(key: key, onRepeat: "keep", until: until)
         }
 
-        /// The latest parameters and `delay` count, so a burst runs once.
+        /// Replaces the pending task's payload and delay with those of the latest submission, which debounces a burst.
         ///
-        /// - Parameter atMost: seconds after which nothing puts the task off any more.
+        /// - Parameters:
+        ///   - key: The deduplication key.
+        ///   - atMost: The maximum number of seconds for which duplicates can postpone the task.
         public static func replace(_ key: String, atMost: Double? = nil) -> Unique {
             Unique(key: key, onRepeat: "replace", atMost: atMost)
         }
 
-        /// The parameters gather until the `delay` of the first is over. The handler is one of `Appended`.
+        /// Collects payloads into one task until the first submission's `delay` elapses. Register the handler for
+        /// `Appended`.
         ///
         /// - Parameters:
-        ///   - size: with so many it starts.
-        ///   - align: instead of a delay: seconds of windows that end at multiples of them, as full minutes do.
+        ///   - key: The deduplication key.
+        ///   - size: The number of payloads at which the task starts early.
+        ///   - align: A window length in seconds, used instead of a delay. Windows end at multiples of this length, so
+        ///     60 starts the task on the next full minute.
         public static func append(_ key: String, size: Int? = nil, align: Double? = nil) -> Unique {
             Unique(key: key, onRepeat: "append", size: size, align: align)
         }
     }
 }
 
-/// What a handler gets of tasks that were submitted with `TaskOptions.Unique.append`. All of them have its one result.
+/// The payloads collected by `TaskOptions.Unique.append`. All of their submissions share the handler's single result.
 ///
 ///     handlers.add(Appended<Index>.self) { documents, context in try await search.index(documents.elements) }
 public struct Appended<Element: TaskParameters>: TaskParameters {
@@ -65,7 +73,7 @@ public struct Appended<Element: TaskParameters>: TaskParameters {
     public static var hasTextDates: Bool { Element.hasTextDates }
     public static func isFinal(_ error: any Error) -> Bool { Element.isFinal(error) }
 
-    /// In the order of their submission. A task that was submitted by itself is the only one.
+    /// The payloads in the order of submission. A task submitted without `append` has exactly one element.
     public var elements: [Element]
 
     public init(from decoder: any Decoder) throws {

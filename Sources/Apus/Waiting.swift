@@ -1,20 +1,24 @@
 import Foundation
 
-/// Thrown by a handler, and by `TaskContext.wait`: the attempt ends, and a later one begins anew with what it has saved.
+/// An error that suspends a task until a delay elapses, signals arrive or other tasks finish.
 ///
-/// The slot is free meanwhile, and no retry is used. Code that catches errors around a wait has to throw this one on.
+/// Handlers and `TaskContext.wait` throw it to end the current attempt, which frees the worker slot and does not use a
+/// retry. The next attempt runs the handler from the beginning and can read the saved checkpoint. Code that catches
+/// errors around a wait must rethrow this one.
 public struct Later: Error, Sendable {
-    /// After which the next attempt begins in any case; nil: a year.
-    public let rest: Duration?
+    /// The maximum time to wait before the next attempt. If it is `nil`, the task waits for up to a year.
+    public let delay: Duration?
+    /// The names of the signals to wait for.
     public let signals: [String]
-    /// Their ids.
+    /// The IDs of the tasks to wait for.
     public let tasks: [String]
-    /// The first of the signals and tasks is enough.
+    /// Whether any one of the signals and tasks ends the wait, instead of all of them.
     public let isAny: Bool
 
-    /// One run may wait for 100 different signals and tasks.
-    public init(_ rest: Duration? = nil, signals: [String] = [], tasks: [String] = [], isAny: Bool = false) {
-        self.rest = rest
+    /// Creates a suspension. Over all of its attempts, one run of a task can wait for up to 100 distinct signals and
+    /// tasks.
+    public init(_ delay: Duration? = nil, signals: [String] = [], tasks: [String] = [], isAny: Bool = false) {
+        self.delay = delay
         self.signals = signals
         self.tasks = tasks
         self.isAny = isAny
@@ -29,15 +33,20 @@ package struct WaitWish: Codable, Sendable {
     package var any: Bool
 
     init(_ later: Later) {
-        seconds = later.rest.map { max($0.seconds, 0) }
+        seconds = later.delay.map { max($0.seconds, 0) }
         (signals, tasks, any) = (later.signals, later.tasks, later.isAny)
     }
 }
 
-/// Waiting without a slot. The first call throws `Later`. When the wait is over the handler begins anew, and the same call returns at
-/// once. So what stands before it runs again: give tasks that are submitted there an `idempotencyKey`.
+/// Waiting without occupying a worker slot.
+///
+/// The first call to `wait` throws `Later`. When the wait is over, the handler runs again from the beginning and the
+/// same call returns immediately. Code before the call therefore runs again, so give any task that it submits an
+/// `idempotencyKey`.
 extension TaskContext {
-    /// - Returns: the value of the signal; nil: it had not come in time.
+    /// Suspends the task until a signal arrives. The handler then runs again from the beginning.
+    ///
+    /// - Returns: The value of the signal, or `nil` if it did not arrive within `limit`.
     public func wait<Value: Decodable>(
         forSignal name: String, as type: Value.Type = NoOutput.self, atMost limit: Duration? = nil
     ) async throws -> Value? {
@@ -46,8 +55,10 @@ extension TaskContext {
         return try await Parent(signal, at: client.cluster).result(type)
     }
 
-    /// - Returns: the result of the task; nil: it had not ended in time.
-    /// - Throws: `TaskFailed` if it has ended without one.
+    /// Suspends the task until another task finishes. The handler then runs again from the beginning.
+    ///
+    /// - Returns: The result of the other task, or `nil` if it did not finish within `limit`.
+    /// - Throws: `TaskFailed` if the other task finished without a result.
     public func wait<Parameters>(
         for task: TaskHandle<Parameters>, atMost limit: Duration? = nil
     ) async throws -> Parameters.Output? {

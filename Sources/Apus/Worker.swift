@@ -3,39 +3,46 @@ import Foundation
 public import Logging
 import Synchronization
 
-/// Runs handlers for the tasks of a cluster, whichever node has them.
+/// Leases tasks from a cluster and runs their handlers. A worker receives tasks from all nodes, whichever node it
+/// connects to.
 ///
 ///     var handlers = Handlers()
 ///     handlers.add(Resize.self) { task, context in try await resize(task.path) }
 ///     try await Worker("http://127.0.0.1:8000", handlers: handlers).runUntilSignal()
 ///
-/// Its `run` is what ServiceLifecycle wants of a `Service`.
+/// The `run()` method satisfies the `Service` protocol of Swift Service Lifecycle.
 public struct Worker: Sendable {
     let nodes: Nodes
     private(set) var handlers: Handlers
     private(set) var slots: Int
     let queues: [String]
     let logger: Logger
-    /// What the cluster calls it, followed by a part that differs in each process: `[a-z0-9][a-z0-9._-]*`. Nil: its host and process.
+    /// The worker's name, matching `[a-z0-9][a-z0-9._-]*`. A random suffix makes it unique to the process. The default
+    /// is the host name and process ID.
     public var name: String?
-    /// The program that it is part of, and its version, as lists of workers show them: `shop 41`.
+    /// The application name and version shown in worker lists, such as `shop 41`.
     public var app: String?
-    /// For how long nobody may hear of this process before its tasks are given to others. Handlers may take longer.
-    public var leaseTime = Duration.seconds(30)
-    /// How long handlers that run may take when the worker is to end.
-    public var stopTime = Duration.seconds(25)
+    /// How long the worker may be unreachable before its tasks are reassigned. Leases are renewed automatically, so
+    /// handlers can run for longer.
+    public var leaseDuration = Duration.seconds(30)
+    /// How long running handlers have to finish during a graceful shutdown.
+    public var shutdownTimeout = Duration.seconds(25)
 
+    /// Creates a worker. Call `run()` or `runUntilSignal()` to start it.
+    ///
     /// - Parameters:
-    ///   - nodes: as `http://127.0.0.1:8000`; none: those of the environment's `APUS_URL`.
-    ///   - token: for a cluster that wants one; nil: that of the environment's `APUS_TOKEN`, if there is one.
-    ///   - slots: how many tasks at a time.
-    ///   - queues: none: all.
+    ///   - nodes: Node URLs such as `http://127.0.0.1:8000`. The default is the `APUS_URL` environment variable.
+    ///   - token: The API token, if the cluster requires one. The default is the `APUS_TOKEN` environment variable.
+    ///   - handlers: The handlers of the task types to run.
+    ///   - slots: The maximum number of tasks to run concurrently.
+    ///   - queues: The queues to take tasks from. The default is all queues.
+    ///   - logger: The logger for the worker and its handlers.
     public init(
         _ nodes: String..., token: String? = nil, handlers: Handlers, slots: Int = 4, queues: [String] = [],
         logger: Logger = Logger(label: "apus.worker")
     ) {
-        precondition(slots > 0, "a worker needs a slot")
-        precondition(!handlers.taskTypes.isEmpty, "a worker needs a handler")
+        precondition(slots > 0, "a worker needs at least one slot")
+        precondition(!handlers.taskTypes.isEmpty, "a worker needs at least one handler")
         self.nodes = Nodes(nodes, token: token)
         self.handlers = handlers
         self.slots = slots
@@ -43,9 +50,11 @@ public struct Worker: Sendable {
         self.logger = logger
     }
 
-    /// Works until its Swift task is cancelled. Then it takes nothing more, finishes what it has, and returns.
+    /// Runs the worker until the calling Swift task is cancelled, and then shuts down gracefully.
     ///
-    /// - Throws: `Refused` if the cluster does not take it: for the name of a type, say.
+    /// During the shutdown, the worker leases no new tasks and waits up to `shutdownTimeout` for running handlers.
+    ///
+    /// - Throws: `Refused` if the cluster rejects the worker, for example because of an invalid task type name.
     public func run() async throws {
         let shifts = parts.map { WorkerSession(of: $0) }
         // What it has is finished by a task that is not cancelled.
@@ -90,7 +99,8 @@ public struct Worker: Sendable {
         if let failure { throw failure }
     }
 
-    /// The same, until SIGTERM or SIGINT comes. A second signal ends the process at once.
+    /// Runs the worker until SIGTERM or SIGINT, and then shuts down gracefully. A second signal exits the process
+    /// immediately.
     public func runUntilSignal() async throws {
         let running = Task { try await run() }
         let hasHeard = Atomic(false)

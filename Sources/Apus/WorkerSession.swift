@@ -27,7 +27,7 @@ actor WorkerSession {
     /// What one request may bring: less than a node reads, so that one large result does not hold up the others.
     private static let outcomesAtOnce = 100
     private static let bytesAtOnce = 4 << 20
-    /// After `stopTime`, to say what has become of the last tasks.
+    /// After `shutdownTimeout`, to say what has become of the last tasks.
     private static let lastWords = Duration.seconds(2)
     /// A handler that goes on for longer after its attempt is stuck.
     private static let handlerPatience = Duration.seconds(10)
@@ -48,7 +48,7 @@ actor WorkerSession {
 
     func stop() {
         if stopAt == nil {
-            let end = ContinuousClock.now + worker.stopTime
+            let end = ContinuousClock.now + worker.shutdownTimeout
             stopAt = end
             ending.set()
             // A session does not keep to each time limit when a node stands still.
@@ -65,7 +65,7 @@ actor WorkerSession {
 
     /// - Throws: `Refused` if the cluster does not take the worker as it is.
     func work() async throws {
-        logger.info("a worker begins", metadata: ["worker": "\(card.name)", "types": "\(worker.handlers.taskTypes)"])
+        logger.info("worker started", metadata: ["worker": "\(card.name)", "types": "\(worker.handlers.taskTypes)"])
         var pause = Duration.milliseconds(50)
         while true {
             let holding = running.filter { !$0.value.isLost }.map(\.key)
@@ -86,7 +86,7 @@ actor WorkerSession {
             } catch let error as Refused {
                 throw error
             } catch {
-                logger.warning("no tasks from this node", metadata: ["reason": "\(error)"])
+                logger.warning("cannot lease tasks; will retry", metadata: ["reason": "\(error)"])
                 await Task.pause(for: pause * Double.random(in: 0.5...1))
                 pause = min(.seconds(2), pause * 2)
             }
@@ -105,7 +105,7 @@ actor WorkerSession {
     private func request(_ holding: [String], room: Int, wait: Int) throws -> Task<Data, any Error> {
         let wish = LeaseWish(
             worker: card.name, taskTypes: worker.handlers.taskTypes, queues: worker.queues, limit: room, wait: wait,
-            leaseSeconds: worker.leaseTime.seconds, holding: holding)
+            leaseSeconds: worker.leaseDuration.seconds, holding: holding)
         let body = try JSONEncoder().encode(wish)
         let headers = ["Apus-Worker": card.text(stuck: countStuck())]
         return Task { [worker] in
@@ -140,7 +140,7 @@ actor WorkerSession {
         for (lease, job) in stuck where !job.isToldStuck {
             running[lease]?.isToldStuck = true
             logger.error(
-                "a handler goes on though its attempt is over, and keeps its slot", metadata: ["task": "\(job.task)"])
+                "a handler is still running after its attempt ended, and keeps its slot until it returns", metadata: ["task": "\(job.task)"])
         }
         return stuck.count
     }
@@ -183,13 +183,13 @@ actor WorkerSession {
                 pause = .milliseconds(50)
                 if settled.count == batch.count { continue }
             } catch let error as Refused {
-                logger.error("outcomes are refused", metadata: ["reason": "\(error)"])
+                logger.error("the cluster rejected task results", metadata: ["reason": "\(error)"])
                 // One of them is wrong, and the others are not: each of them goes alone.
                 if batch.count == 1 { refused(batch[0], error) }
                 limit = batch.count == 1 ? Self.outcomesAtOnce : 1
                 continue
             } catch {
-                logger.warning("an outcome cannot be told yet", metadata: ["reason": "\(error)"])
+                logger.warning("cannot report task results; will retry", metadata: ["reason": "\(error)"])
                 if let stopAt, .now >= stopAt + Self.lastWords { break }
             }
             await Task.pause(for: pause * Double.random(in: 0.5...1))
@@ -217,6 +217,6 @@ actor WorkerSession {
         }
         while isReporting { await Task.pause(for: .milliseconds(20)) }
         await sayGoodbye()
-        logger.info("a worker has ended", metadata: ["worker": "\(card.name)", "left": "\(holding.count)"])
+        logger.info("worker stopped", metadata: ["worker": "\(card.name)", "left": "\(holding.count)"])
     }
 }

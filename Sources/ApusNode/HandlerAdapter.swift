@@ -41,7 +41,7 @@ struct HandlerAdapter: TaskHandler {
             awaited: attempt.awaited)
         let answer = JSONWriter.bytes(of: LeasesDocument([task], stopped: []))
         let ends = try await handlers.run(Data(answer), at: AttemptCluster(attempt: attempt, cluster: cluster), logger)
-        guard let text = ends.first else { throw HandlerError.invalidPayload("there was no attempt") }
+        guard let text = ends.first else { throw HandlerError.invalidPayload("the handler returned neither a result nor an error") }
         let end = try JSONDecoder().decode(End.self, from: text)
         if let error = end.error {
             throw HandlerError(
@@ -100,7 +100,7 @@ extension Suspension {
             HandlerError(type: "cannot_wait", message: message, isRetryable: false)
         }
         let tasks = try wish.tasks.map { text in
-            guard let id = TaskID(text) else { throw refusal("\"\(text)\" is not the id of a task") }
+            guard let id = TaskID(text) else { throw refusal("\"\(text)\" is not a valid task ID") }
             return id
         }
         let delay = wish.seconds.map { UInt64(exactly: ($0 * 1000).rounded(.up)) ?? .max }

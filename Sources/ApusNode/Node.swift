@@ -10,13 +10,16 @@ import Dispatch
 import Foundation
 public import Logging
 
-/// A node of a cluster inside your own program: the replicas of a service are the queue then, with nothing beside them.
+/// A cluster node embedded in your own program, so that the instances of a service form a task queue without a separate
+/// server.
 ///
 ///     let node = try Node(.fromEnvironment(), handlers: handlers)
 ///     try await node.runUntilSignal()
 ///
-/// A handler that crashes takes the node with it, and so the tasks that run there begin elsewhere. For code that calls C libraries, or uses
-/// much memory, a `Worker` is better. Its `run` is what ServiceLifecycle wants of a `Service`.
+/// A handler that crashes also crashes the node, and the node's running tasks restart on other nodes. Prefer a `Worker`
+/// for code that calls C libraries or uses a lot of memory.
+///
+/// The `run()` method satisfies the `Service` protocol of Swift Service Lifecycle.
 public final class Node: Sendable {
     private let core: ApusNodeCore.Node
     private let server: APIServer
@@ -24,26 +27,30 @@ public final class Node: Sendable {
     private let logger: Logger
     /// Nil: there is no key, or no file to read it from again.
     private let keyFile: String?
-    /// Submits tasks to this node, without a connection.
+    /// A client that calls this node directly, without a network connection.
     public let client: Client
 
     /// How long a node that leaves waits for what runs, and for its tasks to be taken over.
     private static let leavePatience = Duration.seconds(25)
 
-    /// Takes the data folder. Nothing listens before `run`.
+    /// Creates a node and locks its data directory. The node does not listen until you call `run()`.
     ///
-    /// - Parameter handlers: what this node runs itself. It takes tasks of all types that any node or worker serves.
-    /// - Throws: `InvalidOption`, or what is wrong with the data folder.
+    /// - Parameters:
+    ///   - options: The node's settings.
+    ///   - handlers: The handlers that this node runs. The node also accepts tasks of any type that another node or
+    ///     worker serves.
+    ///   - logger: The logger for the node and its handlers.
+    /// - Throws: `InvalidOption`, or an error from opening the data directory.
     public init(_ options: NodeOptions, handlers: Handlers, logger: Logger = Logger(label: "apus.node")) throws {
         let configuration = try NodeConfiguration(options)
-        let registry = try options.registry.map { text in
+        let registry = try options.redis.map { text in
             do throws(RedisURL.Invalid) { return try RedisURL(text) } catch {
-                throw InvalidOption(description: "registry: \(error)")
+                throw InvalidOption(description: "redis: \(error)")
             }
         }
         let sites = try options.publicURLs.map { text in
             guard let site = WebSite(text) else {
-                throw InvalidOption(description: "publicURLs: \"\(text)\" is not http://HOST or https://HOST")
+                throw InvalidOption(description: "publicURLs: expected http://HOST or https://HOST, got \"\(text)\"")
             }
             return site
         }
@@ -68,9 +75,10 @@ public final class Node: Sendable {
         keyFile = options.clusterKey.flatMap { KeyRing.isKey($0) ? nil : $0 }
     }
 
-    /// Runs until its Swift task is cancelled. Then the node takes nothing new, hands over what it has, and leaves.
+    /// Runs the node until the calling Swift task is cancelled. The node then stops accepting tasks, hands its tasks
+    /// over to other nodes, and leaves the cluster.
     ///
-    /// - Throws: why it cannot listen, or cannot go on.
+    /// - Throws: An error if the node cannot listen on its addresses or fails while running.
     public func run() async throws {
         try await core.start { [server] in _ = try await server.start() }
         // Not at SIGHUP, as `apus node` does: signals belong to the program.
@@ -95,7 +103,7 @@ public final class Node: Sendable {
                 await server.shutdown()
                 await core.stop()
             }
-            throw InvalidOption(description: "the node \(core.name) cannot go on: \(reason)")
+            throw InvalidOption(description: "node \(core.name) stopped after a fatal error: \(reason)")
         }
         let leaving = Task { [core] in await core.leave(within: Self.leavePatience) }
         await leaving.value
@@ -105,7 +113,7 @@ public final class Node: Sendable {
         }.value
     }
 
-    /// The same, until SIGTERM or SIGINT comes.
+    /// Runs the node until SIGTERM or SIGINT, and then shuts down gracefully.
     public func runUntilSignal() async throws {
         let running = Task { try await run() }
         let sources = [SIGTERM, SIGINT].map { number in
@@ -124,7 +132,7 @@ extension NodeConfiguration {
     fileprivate init(_ options: NodeOptions) throws {
         func address(_ text: String, _ name: String) throws -> Address {
             guard let address = Address(text), address.port > 0 else {
-                throw InvalidOption(description: "\(name): \"\(text)\" is not HOST:PORT")
+                throw InvalidOption(description: "\(name): expected HOST:PORT, got \"\(text)\"")
             }
             return address
         }
@@ -133,12 +141,12 @@ extension NodeConfiguration {
         }
         guard (1...Limits.nameBytes).contains(options.cluster.utf8.count) else {
             throw InvalidOption(
-                description: "cluster: has \(options.cluster.utf8.count) bytes, must have 1...\(Limits.nameBytes)")
+                description: "cluster: the name must be 1 to \(Limits.nameBytes) bytes long, got \(options.cluster.utf8.count)")
         }
         let slots = options.slots ?? 2 * Processors.available
         guard Limits.slots.contains(slots) else {
             throw InvalidOption(
-                description: "slots: \(slots) is not \(Limits.slots.lowerBound)...\(Limits.slots.upperBound)")
+                description: "slots: must be between \(Limits.slots.lowerBound) and \(Limits.slots.upperBound), got \(slots)")
         }
         let peer = try address(options.peer, "peer")
         let data = options.data ?? "apus-data/\(name)"
@@ -146,11 +154,11 @@ extension NodeConfiguration {
             name: name, cluster: options.cluster, http: try address(options.http, "http"), peer: peer, gossip: peer,
             advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
             seeds: try options.seeds.map { Seed(try address($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
-        isOpen = options.isOpen
+        isOpen = options.isTrustedNetwork
         alwaysRequiresTokens = options.requiresTokens
         guard let setting = options.clusterKey else { return }
         do throws(KeyRing.Invalid) { keys = try KeyRing.read(setting: setting) } catch {
-            throw InvalidOption(description: "clusterKey: it \(error)")
+            throw InvalidOption(description: "clusterKey: the key file \(error)")
         }
     }
 }

@@ -1,38 +1,42 @@
 import Foundation
 
-/// What a node is told that runs in a program of yours. `apus node` has more settings.
+/// The settings of an embedded node. They are a subset of the settings of `apus node`.
 public struct NodeOptions: Sendable {
-    /// Unique in the cluster, the same after a restart: `[a-z0-9][a-z0-9._-]*`.
+    /// The node's name, matching `[a-z0-9][a-z0-9._-]*`. It must be unique in the cluster and stay the same across
+    /// restarts.
     public var name = "node-1"
-    /// Where clients and workers are listened to (TCP).
+    /// The listen address of the HTTP API, which clients and workers use.
     public var http = "127.0.0.1:8000"
-    /// What browsers call this node behind its proxies, such as `https://queue.example.com`.
+    /// The URLs at which browsers reach this node through a reverse proxy, such as `https://queue.example.com`.
     public var publicURLs: [String] = []
-    /// Where other nodes are listened to (TCP and UDP).
+    /// The listen address for traffic between nodes (TCP and UDP).
     public var peer = "127.0.0.1:9000"
-    /// The numeric host that others reach this node at; nil: that of `peer`.
+    /// The IP address at which other nodes reach this node. The default is the host of `peer`.
     public var advertise: String?
-    /// What must survive a restart; nil: `apus-data/NAME`.
+    /// The data directory. The default is `apus-data/NAME`.
     public var data: String?
-    /// `redis://HOST:PORT/DATABASE`, for discovery and results.
-    public var registry: String?
-    /// Of other nodes, as their `peer`.
+    /// The URL of the Redis server used for node discovery and result storage: `redis://HOST:PORT/DATABASE`.
+    public var redis: String?
+    /// The `peer` addresses of other nodes to contact when joining the cluster.
     public var seeds: [String] = []
-    /// Nodes of a cluster of another name are refused.
+    /// The cluster name. Nodes with a different cluster name are rejected.
     public var cluster = "default"
-    /// The name of a file that `apus key new` has written, or the key itself. A file is read again every 10 s.
+    /// The path of a key file created by `apus key new`, or the key itself. A file is reloaded every 10 seconds.
     public var clusterKey: String?
-    /// The network is trusted: the node does not warn that it has no key.
-    public var isOpen = false
-    /// Clients need a token also where the cluster would not ask for one, as on loopback.
+    /// Whether the network is trusted, which silences the warning about a missing cluster key.
+    public var isTrustedNetwork = false
+    /// Whether clients always need an API token, even if the cluster would not otherwise require one, as on loopback.
     public var requiresTokens = false
-    /// Tasks that run here at a time; nil: twice the processors.
+    /// The maximum number of tasks that this node runs concurrently. The default is twice the number of CPU cores.
     public var slots: Int?
 
     public init() {}
 
-    /// From `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`, `APUS_REGISTRY`, `APUS_SEEDS`,
-    /// `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_OPEN`, `APUS_TOKENS` and `APUS_SLOTS`, as `apus node` reads them.
+    /// Reads the options from the same environment variables as `apus node`.
+    ///
+    /// The variables are `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`,
+    /// `APUS_REDIS` (or `APUS_REGISTRY`), `APUS_SEEDS`, `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_TRUSTED_NETWORK` (or
+    /// `APUS_OPEN`), `APUS_TOKENS` and `APUS_SLOTS`.
     public static func fromEnvironment() -> NodeOptions {
         func said(_ name: String) -> String? {
             ProcessInfo.processInfo.environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
@@ -47,18 +51,18 @@ public struct NodeOptions: Sendable {
         options.peer = said("PEER") ?? options.peer
         options.advertise = said("ADVERTISE")
         options.data = said("DATA")
-        options.registry = said("REGISTRY")
+        options.redis = said("REDIS") ?? said("REGISTRY")
         options.seeds = list("SEEDS")
         options.cluster = said("CLUSTER") ?? options.cluster
         options.clusterKey = said("CLUSTER_KEY")
-        options.isOpen = ["yes", "true"].contains(said("OPEN"))
+        options.isTrustedNetwork = ["yes", "true"].contains(said("TRUSTED_NETWORK") ?? said("OPEN"))
         options.requiresTokens = said("TOKENS") == "required"
         options.slots = said("SLOTS").flatMap(Int.init)
         return options
     }
 }
 
-/// What is wrong with the options of a node.
+/// An error that describes an invalid node option, or the reason why a running node had to stop.
 public struct InvalidOption: Error, Sendable, CustomStringConvertible {
     public let description: String
 }

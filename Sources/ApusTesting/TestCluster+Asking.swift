@@ -30,7 +30,7 @@ extension TestCluster: Cluster {
             let index = try index(of: steps[1])
             if tasks[index].isOpen { await run() }
             // However long somebody waits: time stands still.
-            if tasks[index].isOpen { throw StillOpen(id: steps[1]) }
+            if tasks[index].isOpen { throw WaitTimedOut(id: steps[1]) }
             return try JSONEncoder().encode(tasks[index].document)
         case ("DELETE", "tasks", 2):
             let index = try index(of: steps[1])
@@ -44,13 +44,13 @@ extension TestCluster: Cluster {
         case ("DELETE", "schedules", 2):
             schedules.remove(at: try index(ofSchedule: steps[1]))
             return Data()
-        default: throw Refused(status: 404, detail: "a test cluster does not know \(method) \(path)")
+        default: throw Refused(status: 404, detail: "TestCluster does not support \(method) \(path)")
         }
     }
 
     func index(of id: String) throws -> Int {
         guard let index = tasks.firstIndex(where: { $0.id == id }) else {
-            throw Refused(status: 404, detail: "there is no task \(id)")
+            throw Refused(status: 404, detail: "task \(id) not found")
         }
         return index
     }
@@ -73,7 +73,7 @@ extension TestCluster: Cluster {
 
     private func check(_ submission: TestSubmission) throws {
         guard submission.isWait || handlers.taskTypes.contains(submission.taskType) else {
-            throw Refused(status: 422, detail: "no handler for \"\(submission.taskType)\"")
+            throw Refused(status: 422, detail: "no handler is registered for task type \"\(submission.taskType)\"")
         }
     }
 
@@ -96,7 +96,7 @@ extension TestCluster: Cluster {
 
     private func note(_ body: Data, of lease: String) throws -> Data {
         guard let index = Int(lease), tasks.indices.contains(index), tasks[index].status == .processing else {
-            throw Refused(status: 410, detail: "the attempt is over")
+            throw Refused(status: 410, detail: "the attempt is no longer running")
         }
         let news = try JSONDecoder().decode([String: AnyJSON].self, from: body)
         if let checkpoint = news["checkpoint"] { tasks[index].checkpoint = checkpoint }
@@ -107,7 +107,7 @@ extension TestCluster: Cluster {
 
     func index(ofSchedule name: String) throws -> Int {
         guard let index = schedules.firstIndex(where: { $0.name == name }) else {
-            throw Refused(status: 404, detail: "there is no schedule \"\(name)\"")
+            throw Refused(status: 404, detail: "schedule \"\(name)\" not found")
         }
         return index
     }

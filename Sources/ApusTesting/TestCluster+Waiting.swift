@@ -10,7 +10,7 @@ extension TestCluster {
     func parent(_ entry: AnyJSON) throws -> String {
         if case .text(let id) = entry { return tasks[try index(of: id)].id }
         guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
-            throw Refused(status: 422, detail: "/depends_on: must have ids of tasks, and signals")
+            throw Refused(status: 422, detail: "/depends_on: must contain only task IDs and signals")
         }
         return try task(ofSignal: name)
     }
@@ -18,7 +18,7 @@ extension TestCluster {
     /// Who waits for a signal, or who sends it, makes its task.
     private func task(ofSignal name: String) throws -> String {
         guard (1...200).contains(name.utf8.count) else {
-            throw Refused(status: 422, detail: "the name of a signal must have 1 to 200 bytes")
+            throw Refused(status: 422, detail: "a signal name must be 1 to 200 bytes long")
         }
         if let known = signals[name], known.until.map({ time < $0 }) ?? true { return known.task }
         let body = try JSONEncoder().encode(["task_type": Approval<NoOutput>.taskType])
@@ -44,12 +44,12 @@ extension TestCluster {
     func answer(_ index: Int, isFailure: Bool, _ body: Data) throws -> Data {
         let task = tasks[index]
         guard task.submission.isWait else {
-            throw Refused(status: 409, detail: "task \(task.id) is run by a handler")
+            throw Refused(status: 409, detail: "task \(task.id) is run by a handler; only apus.wait tasks can be completed or failed manually")
         }
         guard task.isOpen else { return try JSONEncoder().encode(["recorded": false]) }
         let takesAny = task.submission.onDependencyFailure == "run"
         guard parents(of: task).allSatisfy({ takesAny ? !$0.isOpen : $0.status == .completed }) else {
-            throw Refused(status: 409, detail: "task \(task.id) is not at its turn")
+            throw Refused(status: 409, detail: "task \(task.id) is still waiting for its dependencies")
         }
         if isFailure {
             let words = try JSONDecoder().decode([String: String].self, from: body)
@@ -66,7 +66,7 @@ extension TestCluster {
 
     func store(_ content: Data, _ path: String) throws -> Data {
         guard content.count <= Self.fileBytes else {
-            throw Refused(status: 413, detail: "a file may have \(Self.fileBytes) bytes")
+            throw Refused(status: 413, detail: "a file must be at most \(Self.fileBytes) bytes")
         }
         let id = UUID().uuidString.lowercased()
         files[id] = (content, time + (Self.lifetime(in: path) ?? .seconds(86_400)))
@@ -74,8 +74,8 @@ extension TestCluster {
     }
 
     func file(_ id: String) throws -> Data {
-        guard let file = files[id] else { throw Refused(status: 404, detail: "there is no file \(id)") }
-        guard time < file.until else { throw Refused(status: 410, detail: "file \(id) is not kept any more") }
+        guard let file = files[id] else { throw Refused(status: 404, detail: "file \(id) not found") }
+        guard time < file.until else { throw Refused(status: 410, detail: "file \(id) has expired") }
         return file.content
     }
 
@@ -96,7 +96,7 @@ extension TestCluster {
         } else if let until {
             tasks[index].due = until
         } else {
-            return End.Failure(type: "cannot_wait", message: "it waits for no time, task or signal", retryable: false)
+            return End.Failure(type: "cannot_wait", message: "a wait needs a delay, a task or a signal", retryable: false)
         }
         tasks[index].pauses += 1
         tasks[index].status = .pending

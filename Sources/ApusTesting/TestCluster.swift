@@ -2,27 +2,30 @@ public import Apus
 import Foundation
 import Logging
 
-/// A cluster for tests of handlers: in memory, and its time stands still unless the test moves it.
+/// An in-memory cluster for testing handlers, with a virtual clock that only the test advances.
 ///
 ///     let cluster = TestCluster(handlers)
 ///     let welcome = try await cluster.client.submit(SendWelcome(to: "ann@example.org"))
-///     await cluster.run()                       // all that is due, and what comes of it
-///     await cluster.advance(by: .seconds(60))   // retries, and tasks with a delay
+///     await cluster.run()                       // runs the tasks that are due
+///     await cluster.advance(by: .seconds(60))   // runs retries and delayed tasks
 ///     #expect(try await welcome.result().messageID == "1")
 ///     #expect(await cluster.failures.isEmpty)
 ///
-/// Parameters and results are written as JSON and read again, as with a real one. Tasks run one at a time, the most urgent first. Schedules
-/// with an interval fire as time moves; with a cron expression, when the test calls `fire`. Unique keys, approvals, signals, files and
-/// attempts that wait follow its time. Workflows and the limits of queues are what a real cluster is for.
+/// Payloads and results make a round trip through JSON, as in a real cluster. Tasks run one at a time, highest priority
+/// first. Interval schedules fire as the clock advances, and cron schedules fire when the test calls `fire(_:)`.
+/// Deduplication keys, approvals, signals, files and suspended tasks all follow the virtual clock. To test workflows or
+/// queue limits, use a real cluster.
 public actor TestCluster {
-    /// An attempt that has failed.
+    /// A failed attempt.
     public struct Failure: Sendable, Hashable {
+        /// The ID of the task.
         public let task: String
         public let taskType: String
-        /// 1 is the first.
+        /// The attempt number, starting at 1.
         public let attempt: Int
-        /// A stable word, and what was thrown.
+        /// The machine-readable error type.
         public let type: String
+        /// The description of the error that the handler threw.
         public let message: String
     }
 
@@ -37,9 +40,9 @@ public actor TestCluster {
     var files: [String: (content: Data, until: Duration)] = [:]
     /// The date when its time began.
     let start = Date()
-    /// Since the beginning.
+    /// The virtual time that has elapsed since the cluster was created.
     public private(set) var time = Duration.zero
-    /// In the order in which they came.
+    /// All failed attempts, in the order in which they failed.
     public private(set) var failures: [Failure] = []
 
     public init(_ handlers: Handlers) {
@@ -47,13 +50,13 @@ public actor TestCluster {
         logger = Logger(label: "apus.test")
     }
 
-    /// Submits tasks to this cluster. Who waits for a result has all run that is due.
+    /// A client for this cluster. Waiting for a result first runs all tasks that are due.
     public nonisolated var client: Client { Client(cluster: self) }
 
-    /// Runs all that is due, and what comes of it.
+    /// Runs all tasks that are due, including tasks that they submit, without advancing the clock.
     public func run() async { await advance(by: .zero) }
 
-    /// The same, for as long as that takes: also what becomes due meanwhile.
+    /// Advances the clock, and runs tasks and schedules as they become due.
     public func advance(by duration: Duration) async {
         let end = time + duration
         while !Task.isCancelled {
@@ -73,15 +76,15 @@ public actor TestCluster {
         time = max(time, end)
     }
 
-    /// Has a schedule fire now, whenever it would by itself.
+    /// Fires a schedule immediately, and runs all tasks that are due.
     ///
-    /// - Throws: `Refused` if there is none of this name.
+    /// - Throws: `Refused` if the schedule does not exist.
     public func fire(_ schedule: String) async throws {
         submit(by: schedules[try index(ofSchedule: schedule)])
         await run()
     }
 
-    /// All tasks of a kind that were submitted, in their order.
+    /// Returns the payloads of all submitted tasks of a type, in the order of submission.
     public func submitted<Parameters: TaskParameters>(_ type: Parameters.Type) throws -> [Parameters] {
         try tasks.filter { ([type.taskType] + type.formerTypes).contains($0.submission.taskType) }.map {
             try JSON.decoder().decode(type, from: JSONEncoder().encode($0.submission.payload))
@@ -126,7 +129,7 @@ public actor TestCluster {
                 take(try JSONDecoder().decode(End.self, from: end))
             }
         } catch {
-            preconditionFailure("a task that was accepted can be read: \(error)")
+            preconditionFailure("cannot decode a task that was already accepted: \(error)")
         }
     }
 

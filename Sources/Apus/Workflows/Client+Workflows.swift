@@ -1,11 +1,15 @@
 import Foundation
 
 extension Client {
-    /// Returns once all steps are safe. A workflow that no request has room for goes in parts, whose steps begin as they come. No group
-    /// is joined before the last part.
+    /// Submits a workflow, and returns once all of its steps are durably stored.
     ///
-    /// - Parameter idempotencyKey: with one of its own, a program that has crashed between two parts can submit the same again.
-    /// - Throws: `Refused` if something is wrong with it. If that is in a later part, the workflow is cancelled.
+    /// A workflow that is too large for one request is sent in parts. Steps can start as soon as their part arrives,
+    /// but a step that joins a group waits for the last part.
+    ///
+    /// - Parameters:
+    ///   - workflow: The workflow to submit.
+    ///   - idempotencyKey: A key that lets a program safely repeat the call, even after crashing between two parts.
+    /// - Throws: `Refused` if the workflow is invalid. If a later part is invalid, the workflow is cancelled.
     @discardableResult
     public func submit(_ workflow: WorkflowBuilder, idempotencyKey: String? = nil) async throws -> WorkflowHandle {
         let keys = TaskOptions(idempotencyKey: idempotencyKey).keyed()
@@ -34,7 +38,7 @@ extension Client {
         return handle
     }
 
-    /// A workflow that was submitted before, perhaps by another process.
+    /// Returns a handle for an existing workflow, which may have been submitted by another process.
     public func workflow(id: String) -> WorkflowHandle { WorkflowHandle(id: id, cluster: cluster) }
 
     /// Many tasks take a disk longer than one.
@@ -69,7 +73,7 @@ extension WorkflowBuilder {
     }
 }
 
-/// A workflow that the cluster has.
+/// A reference to a submitted workflow.
 public struct WorkflowHandle: Sendable {
     public let id: String
     let cluster: any Cluster
@@ -84,13 +88,14 @@ public struct WorkflowHandle: Sendable {
         try JSONDecoder().decode(State.self, from: try await cluster.ask("GET", "/api/workflows/\(id)"))
     }
 
-    /// `running`, `paused`, `failing`, `compensating`, `calling_back`, `completed`, `failed` or `cancelled`.
+    /// Returns the workflow's status: `running`, `paused`, `failing`, `compensating`, `calling_back`, `completed`,
+    /// `failed` or `cancelled`.
     public func status() async throws -> String { try await state().status }
 
-    /// Waits until nothing more happens by itself.
+    /// Waits until the workflow finishes or pauses.
     ///
     /// - Returns: `completed`, `failed`, `cancelled` or `paused`.
-    /// - Throws: `StillOpen` if that does not come in time.
+    /// - Throws: `WaitTimedOut` if the workflow is still in progress after `timeout`.
     @discardableResult
     public func wait(timeout: Duration = .seconds(60)) async throws -> String {
         let deadline = ContinuousClock.now + timeout
@@ -98,24 +103,24 @@ public struct WorkflowHandle: Sendable {
         while true {
             let status = try await status()
             if ["completed", "failed", "cancelled", "paused"].contains(status) { return status }
-            guard .now < deadline else { throw StillOpen(id: id) }
+            guard .now < deadline else { throw WaitTimedOut(id: id) }
             // Nodes tell of an end at once, but not of a pause.
             _ = try await cluster.ask("GET", "/api/tasks/\(id)?wait=\(pause.seconds)", wait: pause)
             pause = min(.seconds(2), pause * 2)
         }
     }
 
-    /// The task of a step: for its result, or for the id of an `Approval`.
+    /// Returns the task of a step, for example to read its result or to complete an `Approval`.
     public func task<Parameters>(_ step: WorkflowBuilder.Step<Parameters>) async throws -> TaskHandle<Parameters> {
         guard let task = try await state().tasks.first(where: { $0.ref == step.ref && $0.role == "step" }) else {
-            throw Refused(status: 404, detail: "workflow \(id) has no step \"\(step.ref)\" outside of groups")
+            throw Refused(status: 404, detail: "workflow \(id) has no step \"\(step.ref)\" outside its groups")
         }
         return TaskHandle(id: task.id, cluster: cluster)
     }
 
-    /// Runs again what has not completed, and what was undone, of a workflow that has failed or is paused.
+    /// Retries a failed or paused workflow. Steps that did not complete, or that were compensated, run again.
     ///
-    /// - Parameter parameters: by the refs of steps that have failed, instead of those that they had.
+    /// - Parameter parameters: New payloads for failed steps, keyed by step name.
     public func retry(with parameters: [String: any TaskParameters] = [:]) async throws {
         var steps: [String: AnyJSON] = [:]
         for (ref, task) in parameters {
@@ -125,6 +130,6 @@ public struct WorkflowHandle: Sendable {
         _ = try await cluster.ask("POST", "/api/workflows/\(id)/retry", try JSON.encoder().encode(["tasks": steps]))
     }
 
-    /// Begins nothing more of it, and asks what runs to stop.
+    /// Cancels the workflow. No further steps start, but steps that are already running continue.
     public func cancel() async throws { _ = try await cluster.ask("DELETE", "/api/workflows/\(id)") }
 }

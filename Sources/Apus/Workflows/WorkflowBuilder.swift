@@ -1,12 +1,12 @@
 import Foundation
 
-/// A step of a workflow, for which others can wait.
+/// A workflow step that other steps can depend on.
 public protocol WorkflowStep: Sendable {
-    /// What its workflow calls it.
+    /// The name of the step within its workflow.
     var ref: String { get }
 }
 
-/// Tasks that depend on each other, and are accepted as one. `Client.submit` sends a large one in parts.
+/// Builds a workflow: a graph of dependent tasks that is submitted as a unit.
 ///
 ///     var report = WorkflowBuilder("report", onTaskFailure: .pause)
 ///     let pages = try report.add(group: "pages", urls.map { Count(url: $0) })
@@ -14,34 +14,36 @@ public protocol WorkflowStep: Sendable {
 ///     let boss = try report.add("boss", Approval<Bool>(), after: [sum])
 ///     try report.add("send", Send(), after: [sum, boss])
 ///
-/// A workflow has up to 1,000 steps outside of groups, and 100,000 in 32 groups. No step has a key of its own.
+/// A workflow can have up to 1,000 steps outside groups, plus 100,000 steps in up to 32 groups. Steps cannot have their
+/// own idempotency, ordering or deduplication keys. `Client.submit` sends a large workflow in several requests.
 public struct WorkflowBuilder: Sendable {
+    /// A typed reference to a step.
     public struct Step<Parameters: TaskParameters>: WorkflowStep {
         public let ref: String
 
-        /// A step of a workflow that another process has built.
+        /// Refers to a step by name, for example in a workflow that another process built.
         public init(_ ref: String) { self.ref = ref }
     }
 
-    /// Steps that are too many to be named one by one.
+    /// A named set of parallel steps that a later step can join, for fan-out and fan-in.
     public struct Group: Sendable {
         public let name: String
 
         public init(_ name: String) { self.name = name }
     }
 
-    /// What follows when a step has failed for good.
+    /// What happens to the workflow when a step fails permanently.
     public enum FailurePolicy: String, Encodable, Sendable {
-        /// Nothing more begins, and what has completed is undone.
+        /// No further steps start, and completed steps are compensated.
         case stop
-        /// Steps that do not depend on it still run.
+        /// Steps that do not depend on the failed step still run.
         case `continue`
-        /// Nothing is undone until somebody retries or cancels the workflow.
+        /// Independent steps still run. The workflow then pauses, without compensation, until it is retried or cancelled.
         case pause
     }
 
-    /// When a callback runs.
-    public enum Occasion: String, Sendable {
+    /// The workflow result that triggers a callback task.
+    public enum CallbackEvent: String, Sendable {
         case success = "on_success"
         case failure = "on_failure"
         case always
@@ -58,7 +60,7 @@ public struct WorkflowBuilder: Sendable {
     }
 
     private let own: Head
-    private var callbacks: [Occasion: Data] = [:]
+    private var callbacks: [CallbackEvent: Data] = [:]
     /// Steps by the name of their group.
     private var groups: [String: Int] = [:]
     /// Each comes behind those that it waits for, so they can be cut into parts anywhere.
@@ -72,26 +74,29 @@ public struct WorkflowBuilder: Sendable {
     /// Adds a step.
     ///
     /// - Parameters:
-    ///   - ref: what it is called: 1...63 bytes.
-    ///   - parents: up to 100. Their results are in `TaskContext.parents`.
-    ///   - group: it waits for all steps of this group, and reads them with `TaskContext.results`.
-    ///   - patience: counted from its submission; then it begins with what the group has.
-    ///   - undo: runs if this step has completed and the workflow fails.
+    ///   - ref: The name of the step, 1 to 63 bytes long.
+    ///   - task: The task that the step runs.
+    ///   - parents: Up to 100 steps that must complete first. Their results are in `TaskContext.parents`.
+    ///   - group: A group whose steps must all finish first. Read their results with `TaskContext.results()`.
+    ///   - maxWait: How long to wait for the group, counted from submission. After that, the step starts with the
+    ///     results that are available.
+    ///   - undo: A compensating task, which runs if this step has completed and the workflow fails.
+    ///   - options: Options for the step's task.
     @discardableResult
     public mutating func add<Parameters: TaskParameters>(
         _ ref: String, _ task: Parameters, after parents: [any WorkflowStep] = [], joining group: Group? = nil,
-        waitingAtMost patience: Duration? = nil, undo: (any TaskParameters)? = nil, options: TaskOptions = TaskOptions()
+        waitingAtMost maxWait: Duration? = nil, undo: (any TaskParameters)? = nil, options: TaskOptions = TaskOptions()
     ) throws -> Step<Parameters> {
         let encoder = JSON.encoder()
         var step = try step(ref, task, parents, options)
         if let group { step.json = step.json.adding("after_group", try encoder.encode(group.name)) }
-        if let patience { step.json = step.json.adding("wait_at_most", try encoder.encode(patience.seconds)) }
+        if let maxWait { step.json = step.json.adding("wait_at_most", try encoder.encode(maxWait.seconds)) }
         if let undo { step.json = step.json.adding("compensate", try followUp(undo)) }
         steps.append(step)
         return Step(ref)
     }
 
-    /// Adds steps to a group. They are called by its name and their number: `pages-0`, `pages-1` ...
+    /// Adds steps to a group. The steps are named after the group and numbered: `pages-0`, `pages-1` and so on.
     @discardableResult
     public mutating func add<Parameters: TaskParameters>(
         group name: String, _ tasks: some Sequence<Parameters>, after parents: [any WorkflowStep] = [],
@@ -106,12 +111,14 @@ public struct WorkflowBuilder: Sendable {
         return Group(name)
     }
 
-    /// Has a task run when the steps have ended. It reads the last ones with `TaskContext.results`.
-    public mutating func on(_ occasion: Occasion, _ task: some TaskParameters) throws {
-        callbacks[occasion] = try followUp(task)
+    /// Sets a callback task that runs after the steps have finished. It can read the results of the final steps with
+    /// `TaskContext.results()`.
+    public mutating func on(_ event: CallbackEvent, _ task: some TaskParameters) throws {
+        callbacks[event] = try followUp(task)
     }
 
-    /// This workflow as a task: a step of another one, or what a schedule submits. It has to fit a payload of 1 MiB.
+    /// Wraps this workflow in a task, for use as a step of another workflow or in a schedule. The workflow must fit
+    /// within the 1 MiB payload limit.
     public func nested() throws -> NestedWorkflow {
         let body = try head().adding("tasks", Data.array(of: steps.map(\.json)))
         return NestedWorkflow(body: try JSONDecoder().decode(AnyJSON.self, from: body), types: types)
@@ -146,16 +153,18 @@ public struct WorkflowBuilder: Sendable {
     }
 }
 
-/// A task that starts a workflow, and ends as that does. `WorkflowBuilder.nested` makes one.
+/// A task that starts a workflow and finishes with it. Create one with `WorkflowBuilder.nested()`.
 public struct NestedWorkflow: TaskParameters {
     public static let taskType = "apus.workflow"
 
+    /// The result of a nested workflow.
     public struct Output: Codable, Sendable {
-        /// The id of the workflow.
+        /// The ID of the workflow.
         public let workflow: String
         private let results: [String: AnyJSON]
 
-        /// - Returns: nil: it is none of the last steps, for which no other one waits.
+        /// Returns the result of a final step, or `nil` for any other step. A step is final if no other step depends on
+        /// it.
         public func result<Parameters>(of step: WorkflowBuilder.Step<Parameters>) throws -> Parameters.Output? {
             try results[step.ref].map {
                 try JSON.decoder().decode(Parameters.Output.self, from: JSONEncoder().encode($0))

@@ -1,0 +1,14 @@
+// Released names that programs may still use.
+extension NodeOptions {
+    /// An alias for `redis`.
+    public var registry: String? {
+        get { redis }
+        set { redis = newValue }
+    }
+
+    /// An alias for `isTrustedNetwork`.
+    public var isOpen: Bool {
+        get { isTrustedNetwork }
+        set { isTrustedNetwork = newValue }
+    }
+}
