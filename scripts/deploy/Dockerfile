@@ -6,8 +6,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends /tmp/apus_*.
 USER apus
 WORKDIR /var/lib/apus
 VOLUME /var/lib/apus
-# A node finds its name, which the volume keeps, and the address that leads to the others.
+# Each node picks its own name, which is stored on the volume, and detects the address to advertise to its peers.
 ENV APUS_NAME=auto APUS_ADVERTISE=auto APUS_HTTP=0.0.0.0:8000 APUS_PEER=0.0.0.0:9000 APUS_DATA=/var/lib/apus/data
 EXPOSE 8000 9000 9000/udp
-# As the first process it also collects what programs leave behind: there is no need of another init.
+# As PID 1, the node reaps orphaned processes, so no separate init is needed.
 ENTRYPOINT ["apus", "node"]

@@ -1,6 +1,8 @@
-# export APUS_CLUSTER_KEY=$(./cluster key new), once: without it the cluster is open to all containers of its network.
+# Runs Redis and three nodes (or as many as --scale sets), published on local ports from 8001 upward.
+# Set a cluster key first. Without one, every container on the network has full access to the cluster.
+#
+# export APUS_CLUSTER_KEY=$(./cluster key new)
 # scripts/package && docker compose --file scripts/deploy/compose.yaml up --scale node=5
-# Three nodes unless said, at ports of this machine from 8001 up, and a Redis.
 name: apus
 
 services:
@@ -15,15 +17,15 @@ services:
     image: apus
     depends_on: [redis]
     environment:
-      APUS_REGISTRY: redis://redis:6379/0
+      APUS_REDIS: redis://redis:6379/0
       APUS_CLUSTER_KEY: ${APUS_CLUSTER_KEY:-}
     deploy:
       replicas: 3
     ports: ["127.0.0.1:8001-8032:8000"]
-    # Each node has a folder of its own there, and goes on with it when its container is made anew.
+    # Each node claims its own directory on this volume, so its data survives when the container is recreated.
     volumes: ["nodes:/var/lib/apus"]
     restart: unless-stopped
-    # A node hands over what it has when it is stopped.
+    # Gives a stopping node time to hand its tasks over to the other nodes.
     stop_grace_period: 60s
 
 volumes:

@@ -1,8 +1,8 @@
-# kubectl exec apus-0 -- sh -c 'APUS_CLUSTER_KEY=$(cat /etc/apus/secret/cluster-key) apus token add watcher --scopes watch --node 127.0.0.1:8000' > watch.token
+# kubectl exec apus-0 -- sh -c 'APUS_CLUSTER_KEY=$(cat /etc/apus/secret/cluster-key) apus tokens create watcher --scopes watch --node 127.0.0.1:8000' > watch.token
 # kubectl create secret generic apus-watch --from-literal token="$(cat watch.token)"
 # kubectl apply --filename scripts/deploy/keda.yaml
-# KEDA adds nodes to those of kubernetes.yaml while tasks want more slots than there are, and takes them away slowly.
-# The cluster has a key, so it requires tokens. The first two commands create one with the scope `watch`.
+# KEDA scales the StatefulSet in kubernetes.yaml up while tasks need more slots than are available, and scales it down slowly.
+# That cluster has a key, so it requires API tokens. The first two commands create a token with the `watch` scope.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
@@ -20,14 +20,14 @@ spec:
     kind: StatefulSet
     name: apus
   pollingInterval: 30
-  # Each node keeps tasks, too: never fewer than 3, which outlive the loss of one.
+  # Nodes also store tasks. Three is the smallest cluster that keeps its quorum when one node fails.
   minReplicaCount: 3
   maxReplicaCount: 12
   advanced:
     horizontalPodAutoscalerConfig:
       behavior:
         scaleDown:
-          # One at a time: it hands over what it has before the next one goes.
+          # Remove one node at a time, so that each can hand over its tasks before the next one stops.
           stabilizationWindowSeconds: 600
           policies:
             - {type: Pods, value: 1, periodSeconds: 600}
@@ -38,10 +38,10 @@ spec:
         authMode: bearer
         url: http://apus.default.svc:8000/api/scaling
         valueLocation: slots_wanted
-        # The slots of one node. Set them in the StatefulSet as well: the environment variable APUS_SLOTS, here "4".
+        # The number of slots per node. Set APUS_SLOTS in the StatefulSet to the same value.
         targetValue: "4"
 ---
-# Workers of your own, for one queue: the same address tells what that wants. They keep nothing, so there may be none.
+# Scales your own workers by the demand of one queue. Workers are stateless, so they can scale to zero.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -60,5 +60,5 @@ spec:
         # With `queue`, the response lists the queue even before its first task. KEDA treats a missing value as an error.
         url: http://apus.default.svc:8000/api/scaling?queue=thumbnails
         valueLocation: 'queues.#(name=="thumbnails").slots_wanted'
-        # Tasks that one worker runs at a time.
+        # The number of tasks that one worker runs concurrently.
         targetValue: "2"

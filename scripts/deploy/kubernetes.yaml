@@ -1,13 +1,13 @@
 # apus key new > cluster-key && kubectl create secret generic apus --from-file cluster-key
 # kubectl apply --filename scripts/deploy/kubernetes.yaml
-# Three nodes that find each other by the names of their pods; the image is the one of the Dockerfile beside this file.
+# Runs three nodes that discover each other by pod name. Build the image from the Dockerfile in this directory.
 apiVersion: v1
 kind: Service
 metadata:
   name: apus-peers
 spec:
   clusterIP: None
-  # Nodes have to find each other before they are ready.
+  # Nodes must be able to discover each other before they are ready.
   publishNotReadyAddresses: true
   selector: {app: apus}
   ports:
@@ -28,7 +28,7 @@ kind: PodDisruptionBudget
 metadata:
   name: apus
 spec:
-  # A majority has to stay.
+  # Keeps a quorum of the nodes running.
   maxUnavailable: 1
   selector:
     matchLabels: {app: apus}
@@ -40,7 +40,7 @@ metadata:
 spec:
   serviceName: apus-peers
   replicas: 3
-  # The first start needs most of the seeds at a time.
+  # Bootstrapping the cluster needs a majority of the seed nodes to be running at the same time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: apus}
@@ -48,7 +48,7 @@ spec:
     metadata:
       labels: {app: apus}
     spec:
-      # A node hands over what it has when it is stopped.
+      # Gives a stopping node time to hand its tasks over to the other nodes.
       terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
@@ -75,7 +75,7 @@ spec:
             - {name: http, containerPort: 8000}
             - {name: peer, containerPort: 9000}
             - {name: gossip, containerPort: 9000, protocol: UDP}
-          # It reads what it holds first: a million waiting tasks of 1 kB take 9 s from a fast disk, and minutes from a slow one.
+          # A node replays its journal at startup, which can take minutes with a large backlog on a slow disk.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2
@@ -88,19 +88,19 @@ spec:
             periodSeconds: 2
           lifecycle:
             preStop:
-              # Clients still come for as long as it takes to tell all that this pod goes.
+              # Keeps serving requests until Kubernetes has removed the pod from the Service's endpoints.
               exec: {command: [sleep, "5"]}
           resources:
             requests: {cpu: 500m, memory: 512Mi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/apus}
-            # As a folder: a file that is mounted alone does not change when the secret does.
+            # Mount the whole directory, because a file mounted with subPath is not updated when the secret changes.
             - {name: key, mountPath: /etc/apus/secret, readOnly: true}
       volumes:
         - name: key
           secret: {secretName: apus, defaultMode: 0440}
       securityContext:
-        # What the container's user apus may write.
+        # Gives the container's `apus` user access to the volumes.
         fsGroup: 999
   volumeClaimTemplates:
     - metadata:

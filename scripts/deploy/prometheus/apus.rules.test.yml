@@ -1,5 +1,5 @@
 # promtool test rules scripts/deploy/prometheus/apus.rules.test.yml
-# Each alert comes when it should, and stays away from what looks like its reason.
+# Checks that each alert fires when it should, and stays silent in similar but harmless situations.
 rule_files: [apus.rules.yml]
 evaluation_interval: 1m
 
@@ -20,7 +20,7 @@ tests:
       - {series: 'apus_ledgers_lost{instance="a"}', values: '0x60'}
       - {series: 'apus_may_start{instance="a"}', values: '1x60'}
       - {series: 'apus_disk_full{instance="a"}', values: '0x60'}
-      - {series: 'apus_registry_connected{instance="a"}', values: '1x60'}
+      - {series: 'apus_redis_connected{instance="a"}', values: '1x60'}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 50m, exp_samples: [{labels: '{}', value: 0}]}
 
@@ -28,23 +28,23 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="apus",instance="a"}', values: '1x60'}
-      # It waits, and things start.
+      # Tasks wait for a long time, but some do start.
       - {series: 'apus_queue_oldest_ready_age_seconds{instance="a",queue="slow"}', values: '10 90x60'}
       - {series: 'apus_queue_oldest_ready_age_seconds{instance="b",queue="slow"}', values: '0x60'}
       - {series: 'apus_tasks{instance="a",queue="slow",status="pending"}', values: '9x60'}
       - {series: 'apus_attempts_started_total{instance="a",queue="slow"}', values: '0x60'}
       - {series: 'apus_attempts_started_total{instance="b",queue="slow"}', values: '0+1x60'}
       - {series: 'apus_queue_paused{instance="a",queue="slow"}', values: '0x60'}
-      # Nothing of it starts.
+      # No task starts.
       - {series: 'apus_tasks{instance="a",queue="stuck",status="pending"}', values: '7x60'}
       - {series: 'apus_attempts_started_total{instance="a",queue="stuck"}', values: '4x60'}
       - {series: 'apus_queue_paused{instance="a",queue="stuck"}', values: '0x60'}
-      # Somebody wants it so.
+      # Paused on purpose.
       - {series: 'apus_queue_oldest_ready_age_seconds{instance="a",queue="paused"}', values: '900x60'}
       - {series: 'apus_tasks{instance="a",queue="paused",status="pending"}', values: '7x60'}
       - {series: 'apus_attempts_started_total{instance="a",queue="paused"}', values: '4x60'}
       - {series: 'apus_queue_paused{instance="a",queue="paused"}', values: '1x60'}
-      # It has a target of its own.
+      # This queue has its own latency target.
       - {series: 'apus_queue_oldest_ready_age_seconds{instance="a",queue="urgent"}', values: '6x60'}
       - {series: 'apus_queue_paused{instance="a",queue="urgent"}', values: '0x60'}
     alert_rule_test:
@@ -54,24 +54,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, queue: slow}
             exp_annotations:
-              summary: 'Tasks of the queue slow wait for 1m 30s'
-              description: 'Add slots or nodes, or find out with `apus queues` what holds them up.'
+              summary: 'The oldest ready task in queue slow has waited for 1m 30s'
+              description: 'Run `apus queues` to see why tasks are waiting. If all slots are busy, add workers, slots or nodes.'
       - alertname: ApusUrgentWaits
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: page, queue: urgent}
             exp_annotations:
-              summary: 'Tasks of the queue urgent wait for 6s'
-              description: 'Add slots or nodes, or find out with `apus queues` what holds them up.'
+              summary: 'The oldest ready task in queue urgent has waited for 6s'
+              description: 'Run `apus queues` to see why tasks are waiting. If all slots are busy, add workers, slots or nodes.'
       - alertname: ApusQueueStuck
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: page, queue: stuck}
             exp_annotations:
-              summary: 'Nothing of the queue stuck starts, and 7 tasks are ready'
-              description: '`apus why ID` tells of each task why it does not run.'
+              summary: 'No task in queue stuck is starting (ready tasks: 7)'
+              description: 'Run `apus why ID` to see why a task is not running.'
 
-  - name: copies and votes
+  - name: replicas and quorum
     interval: 1m
     input_series:
       - {series: 'up{job="apus",instance="a"}', values: '1x60'}
@@ -88,32 +88,32 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: 'The next failure may lose tasks: 1 ledgers have too few copies'
-              description: 'Start the missing nodes again, or new ones; `apus status` names them.'
+              summary: 'Tasks are under-replicated, so another node failure could lose them (affected ledgers: 1)'
+              description: 'Restart the failed nodes or add new ones. `apus status` lists the failed nodes.'
       - alertname: ApusTasksUnreachable
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: 'Tasks wait for nodes that are gone: no copy of 2 ledgers is there'
-              description: 'Start these nodes again with their disks. If they will not come back, `apus recover` tells what that costs.'
+              summary: 'Tasks are unavailable because every node that stores them is down (affected ledgers: 2)'
+              description: 'Restart the nodes with their data directories. If they are permanently lost, `apus recover` shows what recovery would discard.'
       - {alertname: ApusTasksLost, eval_time: 9m, exp_alerts: []}
       - alertname: ApusTasksLost
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: 'Open tasks are lost: all copies of a ledger were given up'
-              description: '`apus status` names it, and who had it.'
-      # One node that may start is enough.
+              summary: 'Unfinished tasks were lost, because all replicas of their ledger were permanently removed'
+              description: '`apus status` shows the lost ledger and the nodes that stored it.'
+      # The alert stays silent while any node may start tasks.
       - {alertname: ApusStandsStill, eval_time: 9m, exp_alerts: []}
       - alertname: ApusStandsStill
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: 'No node may start tasks'
-              description: 'A majority of the voters is missing: `apus status` names them.'
+              summary: 'No node can start tasks'
+              description: 'The cluster has lost its quorum. `apus status` lists the unreachable nodes.'
 
   - name: nodes
     interval: 1m
@@ -121,35 +121,35 @@ tests:
       - {series: 'up{job="apus",instance="a"}', values: '0x60'}
       - {series: 'up{job="apus",instance="b"}', values: '1x9 0x60'}
       - {series: 'apus_disk_full{instance="b"}', values: '1x60'}
-      - {series: 'apus_registry_connected{instance="a"}', values: '1x60'}
-      - {series: 'apus_registry_connected{instance="b"}', values: '0x60'}
+      - {series: 'apus_redis_connected{instance="a"}', values: '1x60'}
+      - {series: 'apus_redis_connected{instance="b"}', values: '0x60'}
     alert_rule_test:
       - alertname: ApusNodeDown
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: ticket, job: apus, instance: a}
-            exp_annotations: {summary: 'a does not answer; the others do its work'}
+            exp_annotations: {summary: 'Node a is unreachable'}
       - {alertname: ApusGone, eval_time: 9m, exp_alerts: []}
       - alertname: ApusGone
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: 'No node answers'}
+            exp_annotations: {summary: 'All Apus nodes are unreachable'}
       - alertname: ApusDiskFull
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: page, instance: b}
             exp_annotations:
-              summary: 'The disk of b is full: it takes no new tasks'
-              description: 'Give its data folder room; it goes on by itself then.'
+              summary: 'Node b is not accepting tasks, because its disk is full'
+              description: 'Free up space on the volume of its data directory. The node then resumes automatically.'
       - {alertname: ApusRegistryDown, eval_time: 14m, exp_alerts: []}
       - alertname: ApusRegistryDown
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: ticket}
             exp_annotations:
-              summary: 'A node does not reach Redis, or is refused: results are kept by the nodes alone'
-              description: '`apus status` quotes what Redis says.'
+              summary: 'A node cannot reach or write to Redis, so its results are stored only on the nodes'
+              description: '`apus status` shows the Redis error.'
 
   - name: failures
     interval: 1m
@@ -158,7 +158,7 @@ tests:
       - {series: 'apus_attempts_ended_total{instance="a",queue="mail",result="completed"}', values: '0+6x60'}
       - {series: 'apus_attempts_ended_total{instance="a",queue="mail",result="failed"}', values: '0+1x60'}
       - {series: 'apus_attempts_ended_total{instance="a",queue="mail",result="timed_out"}', values: '0+3x60'}
-      # Half of them fail, and they are few.
+      # Half of the attempts fail, but the volume is too low to alert.
       - {series: 'apus_attempts_ended_total{instance="a",queue="rare",result="completed"}', values: '0+1x60'}
       - {series: 'apus_attempts_ended_total{instance="a",queue="rare",result="failed"}', values: '0+1x60'}
       - {series: 'apus_tasks_ended_total{instance="a",queue="mail",status="failed"}', values: '0x9 1x60'}
@@ -167,16 +167,16 @@ tests:
         eval_time: 30m
         exp_alerts:
           - exp_labels: {severity: ticket, queue: mail}
-            exp_annotations: {summary: '40% of the attempts of the queue mail fail'}
+            exp_annotations: {summary: '40% of the attempts in queue mail are failing'}
       - {alertname: ApusDeadLetters, eval_time: 9m, exp_alerts: []}
       - alertname: ApusDeadLetters
         eval_time: 12m
         exp_alerts:
           - exp_labels: {severity: ticket, queue: mail}
             exp_annotations:
-              summary: 'Tasks of the queue mail have failed for good'
-              description: '`apus dlq` shows them, and runs them again.'
-      # Long over.
+              summary: 'Queue mail has new dead letters'
+              description: 'Inspect them with `apus dlq`, and retry them with `apus dlq retry`.'
+      # The alert has resolved.
       - {alertname: ApusDeadLetters, eval_time: 30m, exp_alerts: []}
 
   - name: the first dead letter of a queue
@@ -193,8 +193,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, queue: nightly}
             exp_annotations:
-              summary: 'Tasks of the queue nightly have failed for good'
-              description: '`apus dlq` shows them, and runs them again.'
+              summary: 'Queue nightly has new dead letters'
+              description: 'Inspect them with `apus dlq`, and retry them with `apus dlq retry`.'
       - {alertname: ApusDeadLetters, eval_time: 46m, exp_alerts: []}
 
   - name: keys
@@ -211,15 +211,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: b}
             exp_annotations:
-              summary: 'The idempotency keys at b take 90% of their room'
-              description: 'Without any, tasks with new keys are refused. Use a shorter `idempotency_window`, or a greater `--max-queued-bytes`.'
+              summary: 'Idempotency keys on b are using 90% of their memory limit'
+              description: 'At the limit, submissions with new keys are rejected. Shorten `idempotency_window` or raise `--max-queued-bytes`.'
 
   - name: schedules and links
     interval: 1m
     input_series:
       - {series: 'apus_schedules_missed{instance="a"}', values: '0x9 1x10'}
       - {series: 'apus_schedules_missed{instance="b"}', values: '0x20'}
-      # A node that has just started is linked soon.
+      # A node that has just started connects shortly afterward.
       - {series: 'apus_links_missing{instance="a"}', values: '0 1 0x20'}
       - {series: 'apus_links_missing{instance="b"}', values: '0x4 1x20'}
     alert_rule_test:
@@ -229,16 +229,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket}
             exp_annotations:
-              summary: 'Schedules have missed their last firing: 1'
-              description: '`apus status` names them, and the reason. Submit their tasks yourself if they are needed.'
+              summary: 'Schedules that missed their most recent run: 1'
+              description: '`apus status` lists the schedules and the reasons. Submit the missed tasks manually if you still need them.'
       - {alertname: ApusLinkMissing, eval_time: 9m, exp_alerts: []}
       - alertname: ApusLinkMissing
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: ticket, instance: b}
             exp_annotations:
-              summary: 'b cannot connect to 1 of the living nodes'
-              description: 'What they have to tell each other goes by way of others, or waits. `apus status` names them: open the TCP port of `--peer`.'
+              summary: 'Node b cannot connect to 1 of its live peers'
+              description: 'Traffic between these nodes is relayed through other nodes or delayed. `apus status` lists them. Check that the `--peer` TCP port is open.'
 
   - name: scheduled backups
     interval: 1m
@@ -253,7 +253,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, schedule: hourly}
             exp_annotations:
-              summary: 'The last backup of the schedule hourly failed'
+              summary: 'The last backup of schedule hourly failed'
               description: '`apus status` shows the error and the time of the last successful backup.'
       - {alertname: ApusBackupFailing, eval_time: 11m, exp_alerts: []}
       - alertname: ApusBackupStale
@@ -261,15 +261,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, schedule: daily}
             exp_annotations:
-              summary: 'The schedule daily has made no backup for 1d 3h 0m 0s'
-              description: '`apus list --type apus.backup` shows whether its tasks fail or wait.'
+              summary: 'Schedule daily has not completed a backup for 1d 3h 0m 0s'
+              description: '`apus list --type apus.backup` shows whether the backup tasks are failing or waiting.'
 
-  - name: what nodes know
+  - name: node warnings
     interval: 1m
     input_series:
-      - {series: 'apus_concerns{instance="a", kind="slow_disk"}', values: '0 1x20'}
-      - {series: 'apus_concerns{instance="b", kind="wrong_clock"}', values: '1x5 0x20'}
-      - {series: 'apus_concerns{instance="b", kind="registry"}', values: '1x20'}
+      - {series: 'apus_warnings{instance="a", kind="slow_disk"}', values: '0 1x20'}
+      - {series: 'apus_warnings{instance="b", kind="wrong_clock"}', values: '1x5 0x20'}
+      - {series: 'apus_warnings{instance="b", kind="registry"}', values: '1x20'}
     alert_rule_test:
       - {alertname: ApusConcern, eval_time: 10m, exp_alerts: []}
       - alertname: ApusConcern
@@ -277,5 +277,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a, kind: slow_disk}
             exp_annotations:
-              summary: 'Something is wrong at a: slow_disk'
-              description: '`apus status` tells it in words, and what ends it.'
+              summary: 'Node a reports a warning: slow_disk'
+              description: '`apus status` describes the problem and how to fix it.'

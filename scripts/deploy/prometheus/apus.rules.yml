@@ -1,8 +1,8 @@
-# A page means that somebody has to do something now. A dead node is none: its work goes on elsewhere.
+# Severity `page` needs immediate action. A single dead node is only a `ticket`, because its tasks fail over to other nodes.
 groups:
   - name: apus
     rules:
-      # 60 s is a default. Queues are best named by how long their tasks may wait, each with a rule of its own, as the next one.
+      # Adjust the 60-second threshold to your needs. Give a queue with a different latency target its own rule, like the next one.
       - alert: ApusQueueWaits
         expr: |
           max by (queue) (apus_queue_oldest_ready_age_seconds{queue!="urgent"}) > 60
@@ -10,8 +10,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'Tasks of the queue {{ $labels.queue }} wait for {{ $value | humanizeDuration }}'
-          description: 'Add slots or nodes, or find out with `apus queues` what holds them up.'
+          summary: 'The oldest ready task in queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}'
+          description: 'Run `apus queues` to see why tasks are waiting. If all slots are busy, add workers, slots or nodes.'
 
       - alert: ApusUrgentWaits
         expr: |
@@ -20,8 +20,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'Tasks of the queue urgent wait for {{ $value | humanizeDuration }}'
-          description: 'Add slots or nodes, or find out with `apus queues` what holds them up.'
+          summary: 'The oldest ready task in queue urgent has waited for {{ $value | humanizeDuration }}'
+          description: 'Run `apus queues` to see why tasks are waiting. If all slots are busy, add workers, slots or nodes.'
 
       - alert: ApusQueueStuck
         expr: |
@@ -31,61 +31,61 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: 'Nothing of the queue {{ $labels.queue }} starts, and {{ $value }} tasks are ready'
-          description: '`apus why ID` tells of each task why it does not run.'
+          summary: 'No task in queue {{ $labels.queue }} is starting (ready tasks: {{ $value }})'
+          description: 'Run `apus why ID` to see why a task is not running.'
 
       - alert: ApusTooFewCopies
         expr: sum(apus_ledgers{copies="short"}) > 0
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'The next failure may lose tasks: {{ $value }} ledgers have too few copies'
-          description: 'Start the missing nodes again, or new ones; `apus status` names them.'
+          summary: 'Tasks are under-replicated, so another node failure could lose them (affected ledgers: {{ $value }})'
+          description: 'Restart the failed nodes or add new ones. `apus status` lists the failed nodes.'
 
       - alert: ApusTasksUnreachable
         expr: max(apus_ledgers_unavailable) > 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'Tasks wait for nodes that are gone: no copy of {{ $value }} ledgers is there'
-          description: 'Start these nodes again with their disks. If they will not come back, `apus recover` tells what that costs.'
+          summary: 'Tasks are unavailable because every node that stores them is down (affected ledgers: {{ $value }})'
+          description: 'Restart the nodes with their data directories. If they are permanently lost, `apus recover` shows what recovery would discard.'
 
       - alert: ApusTasksLost
         expr: max(delta(apus_ledgers_lost[1h])) > 0
         labels: {severity: page}
         annotations:
-          summary: 'Open tasks are lost: all copies of a ledger were given up'
-          description: '`apus status` names it, and who had it.'
+          summary: 'Unfinished tasks were lost, because all replicas of their ledger were permanently removed'
+          description: '`apus status` shows the lost ledger and the nodes that stored it.'
 
       - alert: ApusStandsStill
         expr: max(apus_may_start) == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'No node may start tasks'
-          description: 'A majority of the voters is missing: `apus status` names them.'
+          summary: 'No node can start tasks'
+          description: 'The cluster has lost its quorum. `apus status` lists the unreachable nodes.'
 
       - alert: ApusGone
         expr: absent(up{job="apus"} == 1)
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'No node answers'
+          summary: 'All Apus nodes are unreachable'
 
       - alert: ApusDiskFull
         expr: max by (instance) (apus_disk_full) == 1
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'The disk of {{ $labels.instance }} is full: it takes no new tasks'
-          description: 'Give its data folder room; it goes on by itself then.'
+          summary: 'Node {{ $labels.instance }} is not accepting tasks, because its disk is full'
+          description: 'Free up space on the volume of its data directory. The node then resumes automatically.'
 
       - alert: ApusNodeDown
         expr: up{job="apus"} == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} does not answer; the others do its work'
+          summary: 'Node {{ $labels.instance }} is unreachable'
 
       - alert: ApusFailing
         expr: |
@@ -95,7 +95,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the attempts of the queue {{ $labels.queue }} fail'
+          summary: '{{ $value | humanizePercentage }} of the attempts in queue {{ $labels.queue }} are failing'
 
       # A queue's series appears with its first task, so its first sample may already count failures, which increase() misses.
       # Looking back an hour keeps a failed scrape from making an old series look new.
@@ -107,29 +107,29 @@ groups:
                 unless last_over_time(apus_tasks_ended_total{status="failed"}[1h] offset 15m)))
         labels: {severity: ticket}
         annotations:
-          summary: 'Tasks of the queue {{ $labels.queue }} have failed for good'
-          description: '`apus dlq` shows them, and runs them again.'
+          summary: 'Queue {{ $labels.queue }} has new dead letters'
+          description: 'Inspect them with `apus dlq`, and retry them with `apus dlq retry`.'
 
       - alert: ApusRegistryDown
-        expr: min(apus_registry_connected) == 0
+        expr: min(apus_redis_connected) == 0
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: 'A node does not reach Redis, or is refused: results are kept by the nodes alone'
-          description: '`apus status` quotes what Redis says.'
+          summary: 'A node cannot reach or write to Redis, so its results are stored only on the nodes'
+          description: '`apus status` shows the Redis error.'
 
       - alert: ApusScheduleMissed
         expr: sum(apus_schedules_missed) > 0
         labels: {severity: ticket}
         annotations:
-          summary: 'Schedules have missed their last firing: {{ $value }}'
-          description: '`apus status` names them, and the reason. Submit their tasks yourself if they are needed.'
+          summary: 'Schedules that missed their most recent run: {{ $value }}'
+          description: '`apus status` lists the schedules and the reasons. Submit the missed tasks manually if you still need them.'
 
       - alert: ApusBackupFailing
         expr: max by (schedule) (apus_backup_failures) > 0
         labels: {severity: ticket}
         annotations:
-          summary: 'The last backup of the schedule {{ $labels.schedule }} failed'
+          summary: 'The last backup of schedule {{ $labels.schedule }} failed'
           description: '`apus status` shows the error and the time of the last successful backup.'
 
       # 26 hours suits daily backups. Set it to a little more than the interval of your schedule.
@@ -138,30 +138,30 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: 'The schedule {{ $labels.schedule }} has made no backup for {{ $value | humanizeDuration }}'
-          description: '`apus list --type apus.backup` shows whether its tasks fail or wait.'
+          summary: 'Schedule {{ $labels.schedule }} has not completed a backup for {{ $value | humanizeDuration }}'
+          description: '`apus list --type apus.backup` shows whether the backup tasks are failing or waiting.'
 
       - alert: ApusLinkMissing
         expr: apus_links_missing > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} cannot connect to {{ $value }} of the living nodes'
-          description: 'What they have to tell each other goes by way of others, or waits. `apus status` names them: open the TCP port of `--peer`.'
+          summary: 'Node {{ $labels.instance }} cannot connect to {{ $value }} of its live peers'
+          description: 'Traffic between these nodes is relayed through other nodes or delayed. `apus status` lists them. Check that the `--peer` TCP port is open.'
 
       - alert: ApusKeysFull
         expr: apus_idempotency_keys_bytes / apus_idempotency_keys_limit_bytes > 0.8
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: 'The idempotency keys at {{ $labels.instance }} take {{ $value | humanizePercentage }} of their room'
-          description: 'Without any, tasks with new keys are refused. Use a shorter `idempotency_window`, or a greater `--max-queued-bytes`.'
+          summary: 'Idempotency keys on {{ $labels.instance }} are using {{ $value | humanizePercentage }} of their memory limit'
+          description: 'At the limit, submissions with new keys are rejected. Shorten `idempotency_window` or raise `--max-queued-bytes`.'
 
-      # The others have alerts of their own.
+      # The excluded kinds have their own alerts above.
       - alert: ApusConcern
-        expr: apus_concerns{kind!~"missed_schedule|missing_link|full_disk|registry|failed_backup"} > 0
+        expr: apus_warnings{kind!~"missed_schedule|missing_link|full_disk|registry|failed_backup"} > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: 'Something is wrong at {{ $labels.instance }}: {{ $labels.kind }}'
-          description: '`apus status` tells it in words, and what ends it.'
+          summary: 'Node {{ $labels.instance }} reports a warning: {{ $labels.kind }}'
+          description: '`apus status` describes the problem and how to fix it.'

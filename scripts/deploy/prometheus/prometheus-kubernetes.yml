@@ -1,4 +1,4 @@
-# Scrapes the pods of ../kubernetes.yaml, and evaluates the alerts beside this file.
+# Scrapes the pods of ../kubernetes.yaml and evaluates the alerting rules in this directory.
 # That cluster requires tokens. The first lines of ../keda.yaml create the secret `apus-watch`; mount it into the Prometheus pod.
 # Use the upstream Prometheus image: Debian builds Prometheus without Kubernetes discovery.
 global:
@@ -9,7 +9,7 @@ rule_files:
   - apus.rules.yml
 
 scrape_configs:
-  # The alerts know the nodes by the name of this job.
+  # The alerting rules select nodes by this job name.
   - job_name: apus
     authorization:
       credentials_file: /etc/prometheus/secrets/apus-watch/token

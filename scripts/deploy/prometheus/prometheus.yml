@@ -1,5 +1,5 @@
 # prometheus --config.file=scripts/deploy/prometheus/prometheus.yml
-# Asks three nodes of this machine, as `./cluster up 3` starts them, and looks after the alerts beside this file.
+# Scrapes the three local nodes that `./cluster up 3` starts and evaluates the alerting rules in this directory.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -8,7 +8,7 @@ rule_files:
   - apus.rules.yml
 
 scrape_configs:
-  # The alerts know the nodes by the name of this job.
+  # The alerting rules select nodes by this job name.
   - job_name: apus
     static_configs:
       - targets: ["127.0.0.1:8000", "127.0.0.1:8001", "127.0.0.1:8002"]
