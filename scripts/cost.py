@@ -37,7 +37,7 @@ class Nodes:
                 client.sendall(REQUEST)
             while sent:
                 if not (events := selector.select(30)):
-                    raise SystemExit("bench: a node has not answered for 30 s")
+                    raise SystemExit("bench: a node has not responded for 30 s")
                 for key, _ in events:
                     client = key.data
                     # An answer of this size is one packet.
@@ -86,7 +86,7 @@ class Nodes:
         before = self.counts()
         delays = self.load(connections, seconds)
         each = {name: (count - before[name]) / len(delays) for name, count in self.counts().items()}
-        return {"tasks/s": len(delays) / seconds, "202 in us": statistics.median(delays) * 1e6} | each
+        return {"tasks/s": len(delays) / seconds, "latency in us": statistics.median(delays) * 1e6} | each
 
 
 def report(clusters: dict[str, Nodes]) -> None:

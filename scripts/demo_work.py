@@ -136,7 +136,7 @@ def check_data(job: Job, figures: list[float]) -> None:
             error = abs(have - want) / (abs(want) or 1)
             figures.append(error)
             if not error <= FIGURE_TOLERANCE:
-                raise ValueError(f"{operation} of group {key} is {have}, numpy says {want}")
+                raise ValueError(f"{operation} of group {key} is {have}, but numpy computes {want}")
 
 
 def check_image(job: Job, work: str, colours: list[float]) -> None:
@@ -152,14 +152,14 @@ def check_image(job: Job, work: str, colours: list[float]) -> None:
     own.save(encoded, image.format, quality=job["payload"].get("quality", 90), **options)
     own = Image.open(encoded)
     if image.format.lower() != job["payload"]["format"] or image.size != (result["width"], result["height"]):
-        raise ValueError(f"is {image.format} {image.size}, the result says {result}")
+        raise ValueError(f"the image is {image.format} {image.size}, but the task reported {result}")
     if any(abs(a - b) > 1 for a, b in zip(image.size, own.size)):
-        raise ValueError(f"has {image.size}, Pillow makes {own.size}")
+        raise ValueError(f"the image size is {image.size}, but Pillow produces {own.size}")
     difference = ImageChops.difference(image.convert("RGB"), own.convert("RGB").resize(image.size))
     mean = max(ImageStat.Stat(difference).mean)
     colours.append(mean)
     if mean > COLOUR_TOLERANCE:
-        raise ValueError(f"differs from Pillow's by {mean:.1f} of 255 in the mean")
+        raise ValueError(f"the image differs from Pillow's by {mean:.1f} of 255 on average")
 
 
 def check_email(job: Job, work: str) -> None:
@@ -218,28 +218,33 @@ def report(
     print("Ran        " + ", ".join(f"{n} on {worker}" for worker, n in sorted(
         collections.Counter(str(task.get("worker")) for task in tasks).items()))
         + f"; {sum(task.get('stolen_by') is not None for task in tasks)} were stolen")
-    print(f"Again      {sum((task.get('attempt') or 1) > 1 for task in tasks)} tasks took more than one attempt, "
-          f"{sum(task.get('interruptions') or 0 for task in tasks)} interruptions, "
-          f"{sum(task.get('duplicates_discarded') or 0 for task in tasks)} later outcomes were discarded")
-    print(f"Requests   {cluster.refused} refused connections, {cluster.unanswered} without an answer, "
-          f"{cluster.busy} asked to wait; each was tried at the next node")
+    print(
+        f"Retries    {sum((task.get('attempt') or 1) > 1 for task in tasks)} tasks needed more than one attempt, "
+        f"{sum(task.get('interruptions') or 0 for task in tasks)} attempts were interrupted, "
+        f"{sum(task.get('duplicates_discarded') or 0 for task in tasks)} duplicate results were discarded")
+    print(
+        f"Requests   {cluster.refused} refused connections, {cluster.unanswered} without a response, {cluster.busy} rejected as busy; each was "
+        "retried on the next node")
     if killed_at is not None:
         victim = options.nodes[options.kill - 1]
         before = [job for job in jobs if job["accepted_at"] < killed_at]
         orphans = [job for job in before if job["accepted_by"] == victim]
         done = sum(job["task"]["status"] == "completed" for job in orphans)
-        print(f"Killed     node {options.kill} ({victim}) with {len(before)} tasks accepted, "
-              f"{len(orphans)} of them by that node: {done} of those are completed")
+        print(
+            f"Killed     node {options.kill} ({victim}) after {len(before)} tasks were accepted; it had accepted {len(orphans)} of them, of which "
+            f"{done} completed")
     if figures:
-        print(f"Aggregates {right['data']} of {total['data']} right: {len(figures)} figures compared with numpy "
-              f"{numpy.__version__}, greatest relative error {max(figures):.1e} (allowed {FIGURE_TOLERANCE:.0e})")
+        print(
+            f"Aggregates {right['data']} of {total['data']} correct: {len(figures)} values compared with numpy {numpy.__version__}, largest "
+            f"relative error {max(figures):.1e} (allowed {FIGURE_TOLERANCE:.0e})")
     if colours:
-        print(f"Thumbnails {right['image']} of {total['image']} right: sizes as Pillow {PIL.__version__}, "
-              f"greatest mean colour difference {max(colours):.2f} of 255 (allowed {COLOUR_TOLERANCE})")
-    print(f"Emails     {right['email']} of {total['email']} right: read by Python's parser without a defect")
+        print(
+            f"Thumbnails {right['image']} of {total['image']} correct: same sizes as Pillow {PIL.__version__}, largest mean color difference "
+            f"{max(colours):.2f} of 255 (allowed {COLOUR_TOLERANCE})")
+    print(f"Emails     {right['email']} of {total['email']} correct: Python's parser found no defects")
     for fault in faults[:20]:
         print(f"WRONG      {fault}")
     if len(faults) > 20:
         print(f"WRONG      and {len(faults) - 20} more")
-    print("All is well." if not faults else f"{len(faults)} of {len(jobs)} results are missing or wrong.")
+    print("All results are correct." if not faults else f"{len(faults)} of {len(jobs)} results are missing or wrong.")
     return 1 if faults else 0

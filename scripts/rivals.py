@@ -215,7 +215,7 @@ class Rival:
         deadline = time.monotonic() + 60
         while -1 not in self.runs():
             if time.monotonic() > deadline:
-                sys.exit(f"bench: the workers of {self.name} do nothing")
+                sys.exit(f"bench: the {self.name} workers are not running any tasks")
             time.sleep(0.1)
         time.sleep(5)
 

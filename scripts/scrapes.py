@@ -62,7 +62,7 @@ def measure(ports: list[int], submit: typing.Callable[[typing.Any], None], is_bu
         return f"{statistics.median(ratios):.3f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
     alone, scraped = ([statistics.median(values) for values in zip(*side)] for side in zip(*pairs))
-    return (f"noops beside a scrape of each node every 5 s: {scraped[0]:,.0f} completed/s; {PAIRS} pairs with it and without: "
-            f"{compared(0)} times as many, {compared(1)} times the work of the nodes for each; timers of the loops "
-            f"{scraped[2]:.2f} ms late with it, {alone[2]:.2f} ms without; one scrape of a node takes "
-            f"{one:.1f} ms of a processor")
+    return (
+        f"noops with each node scraped every 5 s: {scraped[0]:,.0f} completed/s; relative to no scraping ({PAIRS} paired runs): {compared(0)} x "
+        f"the throughput, {compared(1)} x the CPU time per task; event loop lag {scraped[2]:.2f} ms with scraping, {alone[2]:.2f} ms without; one "
+        f"scrape takes {one:.1f} ms of CPU time")

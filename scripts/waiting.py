@@ -75,13 +75,14 @@ def unique(cluster: Cluster, count: int) -> None:
     for (sender_, key), ids in told.items():
         found = [(id, number) for id in dict.fromkeys(ids) for who, of, number in batches[id] if (who, of) == (sender_, key)]
         if found != [(id, number) for number, id in enumerate(ids)]:
-            sys.exit(f"bench: the payloads of client {sender_} for key {key} are not each once, in order, in the tasks that took them")
+            sys.exit(f"bench: the payloads of client {sender_} for key {key} are missing, duplicated or out of order")
     sent = sum(map(len, told.values()))
     completed = _completed(client)
     if sum(map(len, batches.values())) != sent or completed - batches.keys():
-        sys.exit("bench: there are payloads or tasks that no answer has named")
-    print(f"{sent:,} submissions to {_KEYS} keys at {nodes} nodes, each killed once: {sent / took:,.0f} per second, {len(batches):,} tasks; "
-          "each payload is in one of them, in its order")
+        sys.exit("bench: found payloads or tasks that no submission response reported")
+    print(
+        f"{sent:,} submissions to {_KEYS} deduplication keys on {nodes} nodes, each node killed once: {sent / took:,.0f}/s, merged into "
+        f"{len(batches):,} tasks; every payload appears once and in order")
     _one_key(cluster, count)
 
 
@@ -108,7 +109,9 @@ def _one_key(cluster: Cluster, count: int) -> None:
             list(pool.map(send, range(4)))
         return 4 * each * at_once / (time.monotonic() - begin)
 
-    print(f"one key takes from 4 clients, per second: {rate(count // 20, 1):,.0f} single submissions, {rate(count // 2, 500):,.0f} in batches of 500")
+    print(
+        f"4 clients appending to one deduplication key: {rate(count // 20, 1):,.0f} single submissions/s, {rate(count // 2, 500):,.0f}/s in "
+        "batches of 500")
 
 
 def suspended(cluster: Cluster, count: int) -> None:
@@ -142,23 +145,25 @@ def suspended(cluster: Cluster, count: int) -> None:
     running = len(other.call("GET", "/api/tasks?status=processing")["tasks"])
     begin = time.monotonic()
     other.result(other.submit("noop"))
-    print(f"{count:,} attempts end by waiting, {rate:,.0f} per second; then {running} tasks have a slot, and a new one has its result after "
-          f"{(time.monotonic() - begin) * 1000:.0f} ms")
+    print(
+        f"{count:,} tasks suspended at {rate:,.0f}/s; afterward {running} tasks hold a slot, and a new task returns its result after "
+        f"{(time.monotonic() - begin) * 1000:.0f} ms")
     if running or time.time() > killed:
-        sys.exit("bench: tasks have a slot, or were due before the kill")
+        sys.exit("bench: some tasks still hold a slot, or became due before the node was killed")
     time.sleep(max(0, killed - time.time()))
     cluster.verb("kill", "2")
     late: dict[str, float] = {}
     while len(late) < soon:
         if time.time() > killed + soon / _DUE_RATE + 60:
-            sys.exit(f"bench: {soon - len(late)} tasks have not begun")
+            sys.exit(f"bench: {soon - len(late)} tasks did not start")
         if leases := other.call("POST", "/api/leases", request)["leases"]:
             now = time.time()
             late = {one["task"]["id"]: now - one["task"]["checkpoint"] for one in leases} | late
             other.call("POST", "/api/leases/outcomes", [{"lease": one["lease"], "result": None} for one in leases])
     points = statistics.quantiles(late.values(), n=100)
-    print(f"kill -9 of their owner: {soon:,} are due from then on, {_DUE_RATE:,} per second. A worker has them {points[49]:.2f} s late, p99 "
-          f"{points[98]:.2f} s, from {min(late.values()):.3f} to {max(late.values()):.2f} s")
+    print(
+        f"kill -9 of the owner node, with {soon:,} tasks becoming due at {_DUE_RATE:,}/s: start delay p50 {points[49]:.2f} s, p99 "
+        f"{points[98]:.2f} s, range {min(late.values()):.3f} to {max(late.values()):.2f} s")
 
 
 def joined(cluster: Cluster, count: int) -> None:
@@ -181,4 +186,6 @@ def joined(cluster: Cluster, count: int) -> None:
         took = time.monotonic() - begin
     if found != sum(range(count)):
         sys.exit(f"bench: the sum is {found}, not {sum(range(count))}")
-    print(f"{count:,} steps and their sum: sent in {sent:.1f} s, ended after {took:.1f} s; the last step read all results in {reading:.1f} s")
+    print(
+        f"{count:,} steps joined by one sum step: submitted in {sent:.1f} s, finished after {took:.1f} s; the last step read all results in "
+        f"{reading:.1f} s")

@@ -57,9 +57,9 @@ def open_pages(port: int, count: int) -> collections.abc.Iterator[None]:
     try:
         yield
         if faults:
-            sys.exit(f"bench: a page was not answered: {faults[0]}")
+            sys.exit(f"bench: a dashboard request failed: {faults[0]}")
         if any(stream.poll() is not None for stream in streams):
-            sys.exit("bench: an event stream has ended")
+            sys.exit("bench: an event stream closed unexpectedly")
     finally:
         is_closed.set()
         for stream in streams:
@@ -84,9 +84,10 @@ def search(port: int, text: str, wanted: str) -> str:
                 query["cursor"] = page["next_cursor"]
             times.append(time.monotonic() - begin)
             if [task["id"] for task in page["tasks"]] != [wanted]:
-                sys.exit(f"bench: the search for {text} has not found {wanted} alone; missing: {page['missing']}")
-    return (f"a search for a text that only the oldest task has, beside {PAGES - 1} open pages: {statistics.median(times):.2f} s, "
-            f"at most {max(times):.2f} s, in {requests} requests")
+                sys.exit(f"bench: the search for {text} did not return exactly {wanted}; missing: {page['missing']}")
+    return (
+        f"search for text in the oldest task, with {PAGES - 1} dashboards open: median {statistics.median(times):.2f} s, maximum {max(times):.2f} "
+        f"s, in {requests} requests")
 
 
 def measure(port: int, submit: typing.Callable[[typing.Any], None], is_busy: typing.Callable[[], bool],
@@ -112,5 +113,6 @@ def measure(port: int, submit: typing.Callable[[typing.Any], None], is_busy: typ
                 look()
                 looks.append(time.perf_counter() - begin)
     alone, beside = (statistics.median(values) for values in rates)
-    return (f"noops beside {PAGES} open pages: {beside:,.0f} completed/s, {beside / alone:.3f} times as many as without; "
-            f"a page of 50 tasks takes {statistics.median(looks) * 1000:.1f} ms, at most {max(looks) * 1000:.1f} ms")
+    return (
+        f"noops with {PAGES} dashboards open: {beside:,.0f} completed/s, {beside / alone:.3f} x the rate without them; listing 50 tasks takes "
+        f"{statistics.median(looks) * 1000:.1f} ms, maximum {max(looks) * 1000:.1f} ms")
