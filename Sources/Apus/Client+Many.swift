@@ -41,7 +41,9 @@ extension Client {
             for (body, result) in zip(part, results) {
                 ids[body.place] = result.id
                 refused[body.place] =
-                    result.id == nil ? result.error?.error ?? Unavailable(reason: "the response has neither an ID nor an error for this task") : nil
+                    result.id == nil
+                    ? result.error?.error
+                        ?? Unavailable(reason: "the response has neither an ID nor an error for this task") : nil
                 if refused[body.place] is Unavailable { again.append(body) }
             }
             if try await patience.allows(again: again.count, of: part.count) { bodies = again + bodies }

@@ -47,7 +47,9 @@ package enum JSON {
     static let textDates = userKey("dates")
 
     static func userKey(_ name: String) -> CodingUserInfoKey {
-        guard let key = CodingUserInfoKey(rawValue: name) else { preconditionFailure("every string is a valid CodingUserInfoKey") }
+        guard let key = CodingUserInfoKey(rawValue: name) else {
+            preconditionFailure("every string is a valid CodingUserInfoKey")
+        }
         return key
     }
 }

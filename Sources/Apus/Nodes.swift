@@ -44,7 +44,8 @@ final class Nodes: Cluster {
             urls.append(url)
         }
         guard !urls.isEmpty else {
-            throw Refused(status: 0, detail: "no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
+            throw Refused(
+                status: 0, detail: "no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
         }
         return urls
     }
@@ -63,7 +64,8 @@ final class Nodes: Cluster {
         if !token.isEmpty {
             guard token.hasPrefix("apus_"), token.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
                 throw Refused(
-                    status: 0, detail: """
+                    status: 0,
+                    detail: """
                         the API token (APUS_TOKEN) is malformed; it must start with apus_ and contain only \
                         printable ASCII characters without spaces
                         """)

@@ -18,7 +18,8 @@ package struct Problem: Decodable, Sendable {
             return error(status, problem.text, mayPass: problem.isUnderWay)
         }
         // No node says what is no JSON: it may be the page of a proxy whose node restarts.
-        return error(status, "unexpected response with HTTP status \(status)", mayPass: !answer.isEmpty && status != 413)
+        return error(
+            status, "unexpected response with HTTP status \(status)", mayPass: !answer.isEmpty && status != 413)
     }
 
     /// The same for one task of many.

@@ -140,7 +140,8 @@ actor WorkerSession {
         for (lease, job) in stuck where !job.isToldStuck {
             running[lease]?.isToldStuck = true
             logger.error(
-                "a handler is still running after its attempt ended, and keeps its slot until it returns", metadata: ["task": "\(job.task)"])
+                "a handler is still running after its attempt ended, and keeps its slot until it returns",
+                metadata: ["task": "\(job.task)"])
         }
         return stuck.count
     }

@@ -41,7 +41,9 @@ struct HandlerAdapter: TaskHandler {
             awaited: attempt.awaited)
         let answer = JSONWriter.bytes(of: LeasesDocument([task], stopped: []))
         let ends = try await handlers.run(Data(answer), at: AttemptCluster(attempt: attempt, cluster: cluster), logger)
-        guard let text = ends.first else { throw HandlerError.invalidPayload("the handler returned neither a result nor an error") }
+        guard let text = ends.first else {
+            throw HandlerError.invalidPayload("the handler returned neither a result nor an error")
+        }
         let end = try JSONDecoder().decode(End.self, from: text)
         if let error = end.error {
             throw HandlerError(

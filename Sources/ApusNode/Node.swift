@@ -141,12 +141,14 @@ extension NodeConfiguration {
         }
         guard (1...Limits.nameBytes).contains(options.cluster.utf8.count) else {
             throw InvalidOption(
-                description: "cluster: the name must be 1 to \(Limits.nameBytes) bytes long, got \(options.cluster.utf8.count)")
+                description:
+                    "cluster: the name must be 1 to \(Limits.nameBytes) bytes long, got \(options.cluster.utf8.count)")
         }
         let slots = options.slots ?? 2 * Processors.available
         guard Limits.slots.contains(slots) else {
             throw InvalidOption(
-                description: "slots: must be between \(Limits.slots.lowerBound) and \(Limits.slots.upperBound), got \(slots)")
+                description:
+                    "slots: must be between \(Limits.slots.lowerBound) and \(Limits.slots.upperBound), got \(slots)")
         }
         let peer = try address(options.peer, "peer")
         let data = options.data ?? "apus-data/\(name)"

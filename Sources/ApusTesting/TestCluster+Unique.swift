@@ -29,7 +29,8 @@ struct TestUnique: Decodable {
                 }
             }
             guard let value else {
-                throw Refused(status: 422, detail: "/unique/key: refers to \"\(match.1)\", which does not exist in the task")
+                throw Refused(
+                    status: 422, detail: "/unique/key: refers to \"\(match.1)\", which does not exist in the task")
             }
             if case .text(let text) = value { return text }
             let encoder = JSONEncoder()

@@ -44,7 +44,9 @@ extension TestCluster {
     func answer(_ index: Int, isFailure: Bool, _ body: Data) throws -> Data {
         let task = tasks[index]
         guard task.submission.isWait else {
-            throw Refused(status: 409, detail: "task \(task.id) is run by a handler; only apus.wait tasks can be completed or failed manually")
+            throw Refused(
+                status: 409,
+                detail: "task \(task.id) is run by a handler; only apus.wait tasks can be completed or failed manually")
         }
         guard task.isOpen else { return try JSONEncoder().encode(["recorded": false]) }
         let takesAny = task.submission.onDependencyFailure == "run"
@@ -96,7 +98,8 @@ extension TestCluster {
         } else if let until {
             tasks[index].due = until
         } else {
-            return End.Failure(type: "cannot_wait", message: "a wait needs a delay, a task or a signal", retryable: false)
+            return End.Failure(
+                type: "cannot_wait", message: "a wait needs a delay, a task or a signal", retryable: false)
         }
         tasks[index].pauses += 1
         tasks[index].status = .pending

@@ -15,7 +15,7 @@ public protocol WorkflowStep: Sendable {
 ///     try report.add("send", Send(), after: [sum, boss])
 ///
 /// A workflow can have up to 1,000 steps outside groups, plus 100,000 steps in up to 32 groups. Steps cannot have their
-/// own idempotency, ordering or deduplication keys. `Client.submit` sends a large workflow in several requests.
+/// own idempotency or ordering keys. `Client.submit` sends a large workflow in several requests.
 public struct WorkflowBuilder: Sendable {
     /// A typed reference to a step.
     public struct Step<Parameters: TaskParameters>: WorkflowStep {

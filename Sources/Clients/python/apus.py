@@ -435,7 +435,7 @@ def safe_text(value: typing.Any) -> str:
     try:
         return str(value).encode("utf-8", "backslashreplace").decode()
     except Exception as error:  # noqa: BLE001  A user-defined exception may have a broken `__str__`.
-        return f"{type(value).__name__}, whose text raises {type(error).__name__}"
+        return f"{type(value).__name__} (converting it to a string raised {type(error).__name__})"
 
 
 def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
@@ -503,7 +503,7 @@ def _compare(sent: typing.Any, received: typing.Any, path: str, seen: set[tuple[
     elif type(sent) is not type(received):
         return f"{path}: an instance of {type(sent).__name__} would arrive as {type(received).__name__}. Annotate its exact class"
     elif strictness is _Strictness.EXACT and is_model_instance(sent) and sent.model_fields_set != received.model_fields_set:
-        return f"{path}: other fields are set"
+        return f"{path}: the set of explicitly assigned fields would change"
     else:
         copied = _object_state(received) or {}
         for name in _excluded_fields(sent) if strictness is not _Strictness.EXACT else ():
@@ -1475,7 +1475,7 @@ def check_option_names(options: dict[str, typing.Any], names: collections.abc.It
     for name in options:
         if name not in names:
             similar = difflib.get_close_matches(name, names, 1)
-            raise TypeError(f"{owner}: there is no option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
+            raise TypeError(f"{owner}: unknown option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
     if options.get("submit_timeout") is not None:
         check_timeout(options["submit_timeout"], f"{owner}: submit_timeout")
     return options
@@ -1763,11 +1763,12 @@ class NodeList(ProcessLocal):
     def __init__(self, urls: collections.abc.Sequence[str], token: str | None = None) -> None:
         urls = urls or [url for url in re.split(r"[,\s]+", os.environ.get("APUS_URL", "")) if url]
         if not urls:
-            raise ValueError("name at least one node, such as http://127.0.0.1:8000, here or in the environment variable APUS_URL")
+            raise ValueError("no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
         # A token that was read from a file usually ends with a newline.
         token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
         if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
-            raise ValueError("the token (APUS_TOKEN) is invalid: expected one word that begins with apus_, as `apus token add` prints it")
+            raise ValueError(
+                "the API token (APUS_TOKEN) is malformed; expected a single word that starts with apus_, as printed by `apus tokens create`")
         self.addresses = [with_proxy(Address.of(url, token)) for url in urls]
         #: Whether an outage has been logged, so that the pollers that share this list log it only once.
         self.is_outage_logged = False
@@ -2161,7 +2162,7 @@ class _BackupTransport(Transport):
             return super().read(node, status, retry_after, text, required)
         if _last_line(text).get("kind") not in ("more", "end"):
             self.fail(node)
-            raise Unavailable(f"{self.addresses[node].name}: the response is not a page of a backup")
+            raise Unavailable(f"{self.addresses[node].name}: unexpected response to a backup request")
         return text
 
     def transfer(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
@@ -2205,7 +2206,7 @@ def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typin
     """Replaces a regular file once the backup is complete. A rename would destroy a link, a pipe or a device."""
     if os.path.exists(path) and not os.path.isfile(path):
         if pathlib.Path(path).is_block_device():
-            raise ValueError(f"{path} is a block device: name a file for the backup")
+            raise ValueError(f"{path} is a block device; give the path of a regular file for the backup")
         with open(path, "wb") as file:
             yield file
         return
@@ -2251,9 +2252,9 @@ def _verify_backup(file: typing.BinaryIO) -> None:
     for line in _backup_lines(file):
         checksum, last = zlib.crc32(last, checksum), line
     if (end := _last_line(last)).get("kind") != "end":
-        raise ValueError(f"{file.name} lacks the last line of a backup: it is truncated, or is not a backup. Nothing was changed")
+        raise ValueError(f"{file.name} is truncated or is not an Apus backup; nothing was restored")
     if end.get("crc32") != checksum:
-        raise ValueError(f"{file.name} has another checksum than the one in its last line: it is damaged. Nothing was changed")
+        raise ValueError(f"{file.name} is damaged (checksum mismatch); nothing was restored")
     file.seek(0)
 
 
@@ -2448,7 +2449,7 @@ class Codec(PlainCodec):
         if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
             return body | {"result": self.write(_WAIT_TYPE, body["result"], "result")}
         if path.endswith("/retry") and body:
-            raise ValueError("the codec needs the type of a task to encode its new payload: use client.retry")
+            raise ValueError("the codec needs the task's type to encode a new payload; use client.retry")
         if isinstance(body, (list, tuple)):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):
@@ -2458,7 +2459,7 @@ class Codec(PlainCodec):
         unique = body.get("unique")
         key = unique.get("key") if isinstance(unique, dict) else unique
         if isinstance(key, str) and "{{" in key and self.covers(task_type):
-            raise ValueError(f"unique: nodes cannot fill in {key!r}, since the payload is encoded: give the key itself, or a function")
+            raise ValueError(f"unique: nodes cannot expand the template {key!r}, because the payload is encoded; pass a literal key or a function")
         return {
             name: self.write(task_type, value, "payload") if name in ("payload", "data")
             else self.write_tasks(value) if name in _MEMBERS_WITH_TASKS else value for name, value in body.items()}
@@ -2478,7 +2479,7 @@ class Codec(PlainCodec):
 
     def require_decoded(self, value: typing.Any, label: str) -> typing.Any:
         if isinstance(value, _Undecoded):
-            raise Undecodable(f"the {label} cannot be decoded ({value.reason}): another codec or key has encoded it")
+            raise Undecodable(f"the {label} cannot be decoded ({value.reason}); it was encoded with a different codec or key")
         for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
             self.require_decoded(inner, label)
         return value
@@ -2724,7 +2725,7 @@ class StepStore:
 
     def checkpoint_for_suspension(self, seconds: float) -> dict[str, typing.Any]:
         """A checkpoint whose files outlive a suspension of that length."""
-        with self._lock, _storage_errors("the results of the steps cannot be kept for the wait"):
+        with self._lock, _storage_errors("the step results cannot be saved before the wait"):
             return self._checkpoint(seconds)
 
     def _checkpoint(self, idle_seconds: float) -> dict[str, typing.Any]:
@@ -2803,7 +2804,10 @@ def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
         if error.status in (404, 410):
             raise Failure(f"{problem}: their file has expired or is lost ({error}). Submit the task again", type="steps_lost",
                           retryable=False) from None
-        hint = ". Results beyond 3 KiB in total are stored in files: return less, or give the worker a token without patterns"
+        hint = (
+            ". Results beyond 3 KiB in total are stored in files: return less data, or give the worker a token that is not restricted to queues "
+            "or task types"
+        )
         raise Failure(f"{problem}: {error}{hint if error.status == 403 else ''}", type="step_storage_refused",
                       retryable=error.status not in (400, 403, 413, 422)) from None
 
@@ -2929,7 +2933,9 @@ class Context:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the worker is shutting down. A function that can continue elsewhere should save and raise `Stopped`."""
+        """Whether the worker is shutting down. A long-running function should save a checkpoint and raise `Stopped`, so that another worker resumes
+        it.
+        """
         return self._is_stopping()
 
     @property
@@ -3007,7 +3013,7 @@ class Context:
                 return []
             raise TypeError("wait needs a signal or a task. To wait for a time, call apus.sleep(name, seconds) or raise apus.Later(seconds)")
         if not self.id:
-            raise RuntimeError("only a single task can wait: no task runs here, or the function handles a chunk")
+            raise RuntimeError("cannot wait outside a task, or in a function that handles a chunk")
         outcomes = {_awaited_key(entry): entry for entry in self.awaited if entry.get("status")}
         signal_keys = [wait_key("signal", name) for name in signals]
         task_keys = [wait_key("task", id.lower()) for id in option_to_json(tasks)]
@@ -3071,7 +3077,7 @@ class Context:
         encoded = self._encode(checkpoint, wait_counts or {})
         size = len(to_json(encoded, "checkpoint"))
         if size > MAX_CHECKPOINT_BYTES:
-            raise ValueError(f"a checkpoint may have {MAX_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
+            raise ValueError(f"the checkpoint is {size} bytes as JSON, which exceeds the limit of {MAX_CHECKPOINT_BYTES}")
         return encoded
 
     def _save(self, checkpoint: typing.Any) -> None:
@@ -3392,7 +3398,8 @@ class Definition:
     def _check_unique(self, options: dict[str, typing.Any]) -> None:
         unique = options.get("unique")
         if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
-            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list that receives the items of all submissions")
+            raise TypeError(
+                f'{self.name}: a function with "append" must take exactly one parameter, a list that receives the items of all submissions')
 
     # Submitting
 
@@ -3405,7 +3412,9 @@ class Definition:
             raise TypeError(f"{self.name}(): {error}") from None
         steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
         if steps and (self.has_payload or self.chunk):
-            raise TypeError(f"{self.name}: only a function with arguments can take a step as one. List the steps in `after`, and read `results()`")
+            raise TypeError(
+                f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
+                "`results()`")
         if self.has_payload:
             bound.apply_defaults()
             values = dict(bound.arguments)
@@ -3566,7 +3575,9 @@ class Call(typing.Generic[R]):
     @property
     def body(self) -> dict[str, typing.Any]:
         if self.promised:
-            raise TypeError(f"{self.definition.name}({next(iter(self.promised))}): is a step, so add the call to its workflow")
+            raise TypeError(
+                f"{self.definition.name}({next(iter(self.promised))}): this argument is a workflow step, so add the call to that workflow instead "
+                "of submitting it")
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
 
 
@@ -4036,7 +4047,7 @@ class TaskHandle(TaskReference, typing.Generic[R]):
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits for the task to end, and returns its final status. Raises `TimeoutError` if it does not end in time."""
+        """Waits for the task to finish, and returns its final status. Raises `TimeoutError` if it does not finish in time."""
 
         return str(default_client()._ended(self.id, timeout)["status"])
 
@@ -4249,7 +4260,7 @@ class Operations:
         return typing.cast(dict[str, typing.Any], response)
 
     async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
-        """Waits for a task to end, and returns all of its fields. Raises `TimeoutError` after `timeout` seconds; None means no limit."""
+        """Waits for a task to finish, and returns all of its fields. Raises `TimeoutError` after `timeout` seconds; None means no limit."""
         timeout = math.inf if timeout is None else timeout
         deadline = time.monotonic() + timeout
         wait: float = _FIRST_POLL_SECONDS
@@ -4281,7 +4292,7 @@ class Operations:
             if task["result"] is not None or size <= len("null"):
                 return current_codec().require_decoded(task["result"], "result")
             if not task.get("result_holders"):
-                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"no node has its result of {size} bytes any more"}})
+                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"its result ({size} bytes) is no longer stored on any node"}})
             if time.monotonic() >= deadline:
                 raise Unavailable(f"task {id} is completed, but the nodes that store its result do not respond: {task['result_holders']}")
             await self._sleep(0.2)
@@ -4295,7 +4306,7 @@ class Operations:
         await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
 
     async def complete(self, id: TaskId, result: typing.Any = None) -> bool:
-        """Completes a task of type `apus.wait`. Returns False if it had already ended, possibly through an earlier try of this request."""
+        """Completes a task of type `apus.wait`. Returns False if it had already finished, possibly through an earlier try of this request."""
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/complete", {"result": result}))["recorded"])
 
     async def fail(self, id: TaskId, message: str = "", *, type: str = "rejected") -> bool:
@@ -4303,14 +4314,17 @@ class Operations:
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
 
     async def signal(self, name: str, value: typing.Any = True, *, ttl: Duration | None = None) -> bool:
-        """Sets a signal for tasks that wait for it now or within `ttl` (a week). Returns False, and keeps the old value, if it was set."""
+        """Sends a signal to the tasks that wait for it now or within `ttl` (default: one week).
+
+        Returns False if the signal had already been sent, in which case the new value is ignored.
+        """
         query = "" if ttl is None else f"?ttl={math.ceil(option_to_json(ttl))}"
         return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
 
     async def upload(
         self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
     ) -> str:
-        """Stores bytes, or the file at a path, in the cluster for `ttl` (a day). Returns an id for `download`."""
+        """Stores bytes, or the file at a path, in the cluster for `ttl` (default: one day). Returns an ID for `download`."""
         if not isinstance(file, (bytes, bytearray, memoryview)):
             with open(file, "rb") as opened:  # noqa: ASYNC230  The size is limited.
                 name, file = name or os.path.basename(file), opened.read(MAX_FILE_BYTES + 1)
@@ -4349,7 +4363,7 @@ class ChunkDefinition(Definition):
         """The serializer of one element of the list parameter."""
         names = list(self.signature.parameters)
         if len(names) != 1:
-            raise TypeError(f"{self.name}: a function that gets a chunk of tasks has one parameter, which is a list")
+            raise TypeError(f"{self.name}: a function with `chunk` must take exactly one parameter, a list")
         path = f"{self.name}({names[0]})"
         return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), path), path)}
 
@@ -4361,7 +4375,7 @@ class ChunkDefinition(Definition):
 
     def check(self) -> None:
         if not 1 <= (self.chunk or 0) <= 1000:
-            raise ValueError(f"{self.name}: a chunk has 1 to 1000 tasks, got {self.chunk}")
+            raise ValueError(f"{self.name}: chunk must be between 1 and 1000, got {self.chunk}")
         super().check()
 
     def prepare(self, payloads: list[typing.Any], context: Context) -> tuple[
@@ -4521,11 +4535,13 @@ class Registry:
         for task_type in task_types:
             fix = f"rename the function, or set its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{task_type}\")"
             if task_type in self.taken and not definition.has_payload:
-                raise ValueError(f"nodes run tasks of type {task_type!r} themselves, so {_qualified_name(function)} would not get them: {fix}")
+                raise ValueError(
+                    f"{task_type!r} is a built-in task type that nodes run themselves, so {_qualified_name(function)} would never be called: {fix}")
             existing = self.handlers.get(task_type)
             if existing and not _is_redefinition(existing, definition):
                 raise ValueError(
-                    f"there is a handler for {task_type!r} already: {_qualified_name(existing)}, and now {_qualified_name(function)}: {fix}")
+                    f"a handler for {task_type!r} is already registered ({_qualified_name(existing)}), so {_qualified_name(function)} cannot "
+                     f"be added: {fix}")
         existing = self.handlers.get(definition.name)
         if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
             self.definitions.update(dict.fromkeys(task_types, definition))
@@ -4536,7 +4552,10 @@ class Registry:
         return self._around.add(hook)
 
     def lifespan(self, hook: H) -> H:
-        """Wraps the life of a worker process, or of its event loop if the hook is `async`, in a generator function with one `yield`."""
+        """Registers setup and teardown code for each worker process, as a generator function with one `yield`.
+
+        An `async` hook runs on the event loop of the async tasks.
+        """
         return self._lifespan.add(hook)
 
     def definition(self, task_type: str) -> Definition:
@@ -5071,7 +5090,7 @@ class LoopPosition:
             checkpoint["sums"] = self.state.sums
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
-            raise ValueError(f"the sums of apus.resume have {len(text)} bytes as JSON; a checkpoint may have {MAX_CHECKPOINT_BYTES}")
+            raise ValueError(f"the sums of apus.resume are {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
         return typing.cast("dict[str, typing.Any]", json.loads(text))
 
 
@@ -5814,7 +5833,7 @@ TICK_SECONDS = 0.25
 EXIT_SECONDS = 2
 #: How long a worker that is exiting tries to return its leases.
 FINAL_REQUEST_SECONDS = 0.5
-DRAINING_MESSAGE = "the worker takes no more tasks and stops within %g s; signal again to stop at once"
+DRAINING_MESSAGE = "shutting down: running tasks have %g s to finish; send the signal again to stop immediately"
 #: EX_TEMPFAIL: every slot is stuck, so the worker must be restarted.
 EXIT_ALL_STUCK = 75
 
@@ -6946,15 +6965,15 @@ class Worker(Registry, ProcessLocal):
         self._registered = threading.Event()
 
     def run(self, *, signals: bool = True) -> None:
-        """Works until `stop` is called or, with `signals`, until SIGTERM or SIGINT. A second signal exits the process at once.
+        """Runs the worker until `stop` is called or, with `signals`, until SIGTERM or SIGINT. A second signal exits the process immediately.
 
-        Raises `SystemExit` with code 75 once every slot is held by a function that keeps running after its attempt.
+        Raises `SystemExit` with code 75 once every slot is held by a function that keeps running after its attempt has ended.
         """
         self._run(signals, contextlib.nullcontext())
 
     @contextlib.contextmanager
     def running(self) -> collections.abc.Iterator[Worker]:
-        """Works in a thread until the `with` block ends. The block starts once the cluster knows the worker's task types."""
+        """Runs the worker in a thread until the `with` block ends. The block starts once the cluster knows the worker's task types."""
         thread = threading.Thread(target=self.run, kwargs={"signals": False}, name="apus-worker")
         thread.start()
         try:
@@ -6966,7 +6985,10 @@ class Worker(Registry, ProcessLocal):
             thread.join()
 
     def stop(self) -> None:
-        """Takes no more tasks. `run` returns once the running ones end, or after `stop_seconds`. Safe in any thread and in signal handlers."""
+        """Starts a graceful shutdown: `run` returns once the running tasks finish, or after `stop_seconds`.
+
+        It is safe to call from any thread and from signal handlers.
+        """
         if self._stop_at is None:
             # Timeouts above a few years overflow.
             self._stop_at = time.monotonic() + min(self.stop_seconds, 1e7)
@@ -7219,7 +7241,7 @@ class Workflow:
         order.add(ship.call(paid, boxes))
         order.submit().wait()
 
-    `options` are members of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls. `submit_timeout` bounds
+    `options` are fields of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls. `submit_timeout` bounds
     all requests of `submit` together. Without it, each request has the shortest `submit_timeout` of the calls, or the client's timeout.
     """
 
@@ -7279,7 +7301,7 @@ class Workflow:
 
     @staticmethod
     def signal(name: str) -> typing.Any:
-        """Stands for the value of a signal, as an argument or in `after`."""
+        """Returns a placeholder for the value of a signal, to use as an argument of a step or in `after`."""
         return _Signal(name)
 
     def _task(self, task: typing.Any, payload: typing.Any = None) -> JSON:
@@ -7377,9 +7399,13 @@ class Workflow:
         """Checks limits that a node would enforce only at a later part, after the first steps have run."""
         ungrouped = sizes.pop(None, 0)
         if ungrouped + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
-            raise ValueError(f"{ungrouped} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such steps")
+            raise ValueError(
+                f"{ungrouped} steps have `undo` or wait for a group, but a workflow that is sent in several requests is limited to "
+                f"{_MAX_STEPS - 1} such steps")
         if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
-            raise ValueError(f"a workflow may have {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, this one has {sizes.total()} in {len(sizes)}")
+            raise ValueError(
+                f"a workflow is limited to {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, but this one has {sizes.total()} steps in "
+                f"{len(sizes)} groups")
         if name := next((name for name, members in self._awaited_groups.items() if len(members) != sizes[name]), None):
             raise ValueError(f"a step waits for some steps of the group {name!r}, but must wait for all of them")
 
@@ -7440,7 +7466,7 @@ class WorkflowHandle(TaskHandle[None]):
         return str(self.state()["status"])
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits until the workflow has ended or is `paused`, and returns its status. Raises `TimeoutError` after `timeout` seconds."""
+        """Waits until the workflow finishes or pauses, and returns its status. Raises `TimeoutError` after `timeout` seconds."""
         if self._workflow._steps and self._workflow._options.get("on_task_failure") != "pause":
             return super().wait(timeout)
         deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
@@ -7454,7 +7480,7 @@ class WorkflowHandle(TaskHandle[None]):
         return str(status)
 
     def cancel(self) -> None:
-        """Cancels the waiting steps, and undoes the completed steps."""
+        """Cancels the steps that have not started, and compensates the completed steps. Running steps continue."""
         default_client().call("DELETE", f"/api/workflows/{self.id}")
 
     def retry(self, payloads: collections.abc.Mapping[typing.Any, typing.Any] | None = None, /, **more: typing.Any) -> None:
@@ -7529,7 +7555,7 @@ def fill_in_results(payload: JSON, context: Context) -> JSON:
     try:
         return arguments | {name: value(source) for name, source in sources.items()}
     except (AttributeError, IndexError, TypeError):
-        raise permanent_failure(f"{RESULTS_MEMBER} does not fit the {len(context.parents)} tasks that this one waits for: {sources!a:.80}") from None
+        raise permanent_failure(f"{RESULTS_MEMBER} does not match the task's {len(context.parents)} dependencies: {sources!a:.80}") from None
 
 
 # apus/gathering.py
@@ -7556,7 +7582,7 @@ def resubmit_items(context: Context, items: list[typing.Any]) -> None:
     if "batch" not in context._known:
         if not context.id:
             raise Failure(f"{len(items)} items cannot be resubmitted, because the function is not running as a single task", type="item_failed")
-        raise TypeError("again is for a function whose payload, or only parameter, is a list")
+        raise TypeError("again() requires a function whose payload, or only parameter, is a list")
     parameter, serialized, received = context._known["batch"]
     positions = _item_positions(items, received)
     if not positions:
@@ -7586,7 +7612,7 @@ def _item_positions(items: list[typing.Any], received: list[typing.Any]) -> list
     for item in items:
         candidates = unused.get(id(item)) or next((unused[id(other)] for other in received if unused[id(other)] and other == item), None)
         if not candidates:
-            raise ValueError("again takes items of the list that the function received, each at most as often as it occurs there")
+            raise ValueError("again() accepts only items from the list that the function received, each no more often than it occurs in that list")
         positions.append(candidates.popleft())
     return positions
 
@@ -7616,7 +7642,7 @@ def __getattr__(name: str) -> typing.Any:
     except ModuleNotFoundError as error:
         if error.name not in ("apus", "apus.relay"):
             raise
-        raise ImportError("apus.Relay is not part of the single file apus.py: install the package") from None
+        raise ImportError("apus.Relay is not included in the single-file apus.py; install the apus package") from None
 
 
 if __name__ == "__main__":

@@ -70,7 +70,7 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(sent: false):
-                throw failure("no response within \(HandlerLimits.mailAnswer.milliseconds / 1000)s")
+                throw failure("timed out after \(HandlerLimits.mailAnswer.milliseconds / 1000)s without a response")
             case .timedOut(sent: true): throw failure("the message was sent, but the server did not confirm it in time")
             case .unknownHost: throw failure("cannot resolve the host name")
             case .refused(_, let reason), .unreachable(let reason), .insecure(let reason), .broken(let reason):

@@ -83,4 +83,4 @@ def __getattr__(name: str) -> typing.Any:
     except ModuleNotFoundError as error:
         if error.name not in ("apus", "apus.relay"):
             raise
-        raise ImportError("apus.Relay is not part of the single file apus.py: install the package") from None
+        raise ImportError("apus.Relay is not included in the single-file apus.py; install the apus package") from None

@@ -38,7 +38,7 @@ class _BackupTransport(Transport):
             return super().read(node, status, retry_after, text, required)
         if _last_line(text).get("kind") not in ("more", "end"):
             self.fail(node)
-            raise Unavailable(f"{self.addresses[node].name}: the response is not a page of a backup")
+            raise Unavailable(f"{self.addresses[node].name}: unexpected response to a backup request")
         return text
 
     def transfer(self, method: str, path: str, body: bytes | None = None, required: dict[str, type] | None = None) -> typing.Any:
@@ -82,7 +82,7 @@ def _destination(path: str | os.PathLike[str]) -> collections.abc.Iterator[typin
     """Replaces a regular file once the backup is complete. A rename would destroy a link, a pipe or a device."""
     if os.path.exists(path) and not os.path.isfile(path):
         if pathlib.Path(path).is_block_device():
-            raise ValueError(f"{path} is a block device: name a file for the backup")
+            raise ValueError(f"{path} is a block device; give the path of a regular file for the backup")
         with open(path, "wb") as file:
             yield file
         return
@@ -128,9 +128,9 @@ def _verify_backup(file: typing.BinaryIO) -> None:
     for line in _backup_lines(file):
         checksum, last = zlib.crc32(last, checksum), line
     if (end := _last_line(last)).get("kind") != "end":
-        raise ValueError(f"{file.name} lacks the last line of a backup: it is truncated, or is not a backup. Nothing was changed")
+        raise ValueError(f"{file.name} is truncated or is not an Apus backup; nothing was restored")
     if end.get("crc32") != checksum:
-        raise ValueError(f"{file.name} has another checksum than the one in its last line: it is damaged. Nothing was changed")
+        raise ValueError(f"{file.name} is damaged (checksum mismatch); nothing was restored")
     file.seek(0)
 
 

@@ -17,10 +17,10 @@ def add(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Imports the modules, validates their options, and lists each task type with its policy and schedules. With a node, it also shows "
         "what `declare` would change.")
-    parser.add_argument("modules", nargs="+", metavar="MODULE", help="as for `declare`")
-    parser.add_argument("--app", metavar="NAME", help="as for `declare`")
-    parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to compare with (APUS_URL)")
-    parser.add_argument("--timeout", type=float, default=5, metavar="S", help="seconds to wait for a node to respond (5)")
+    parser.add_argument("modules", nargs="+", metavar="MODULE", help="modules to import; see `declare --help`")
+    parser.add_argument("--app", metavar="NAME", help="the app to compare with; see `declare --help`")
+    parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to compare with (default: APUS_URL)")
+    parser.add_argument("--timeout", type=float, default=5, metavar="S", help="seconds to wait for a node to respond (default: 5)")
     parser.set_defaults(run=run, dry_run=True)
 
 
@@ -38,12 +38,12 @@ def run(options: argparse.Namespace) -> int:
     client = _client(options)
     print("\n".join(declare.format_table(_rows(declaration, _next_firings(client) if declaration["schedules"] else {}))))
     for hazard in fork_hazards:
-        print(f"{hazard}: each process of a worker must import the modules itself, which takes time and memory")
+        print(f"{hazard}; each worker process must therefore import the modules itself, which takes time and memory")
     if not client:
-        print("neither --node nor APUS_URL names a node, so the code was not compared with a cluster")
+        print("the code was not compared with a cluster, because neither --node nor APUS_URL is set")
         return 0
     if not declare.app_of(options):
-        print("these modules are in no package, so --app NAME is needed to compare them with the app's current declaration")
+        print("these modules are not in a package; pass --app NAME to compare them with the app's current declaration")
         return 0
     return declare.run(options)
 

@@ -24,7 +24,7 @@ class ChunkDefinition(Definition):
         """The serializer of one element of the list parameter."""
         names = list(self.signature.parameters)
         if len(names) != 1:
-            raise TypeError(f"{self.name}: a function that gets a chunk of tasks has one parameter, which is a list")
+            raise TypeError(f"{self.name}: a function with `chunk` must take exactly one parameter, a list")
         path = f"{self.name}({names[0]})"
         return {names[0]: SerializerFactory().of(_element_type(self.hints.get(names[0], typing.Any), path), path)}
 
@@ -36,7 +36,7 @@ class ChunkDefinition(Definition):
 
     def check(self) -> None:
         if not 1 <= (self.chunk or 0) <= 1000:
-            raise ValueError(f"{self.name}: a chunk has 1 to 1000 tasks, got {self.chunk}")
+            raise ValueError(f"{self.name}: chunk must be between 1 and 1000, got {self.chunk}")
         super().check()
 
     def prepare(self, payloads: list[typing.Any], context: Context) -> tuple[

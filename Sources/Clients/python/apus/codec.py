@@ -135,7 +135,7 @@ class Codec(PlainCodec):
         if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
             return body | {"result": self.write(_WAIT_TYPE, body["result"], "result")}
         if path.endswith("/retry") and body:
-            raise ValueError("the codec needs the type of a task to encode its new payload: use client.retry")
+            raise ValueError("the codec needs the task's type to encode a new payload; use client.retry")
         if isinstance(body, (list, tuple)):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):
@@ -145,7 +145,7 @@ class Codec(PlainCodec):
         unique = body.get("unique")
         key = unique.get("key") if isinstance(unique, dict) else unique
         if isinstance(key, str) and "{{" in key and self.covers(task_type):
-            raise ValueError(f"unique: nodes cannot fill in {key!r}, since the payload is encoded: give the key itself, or a function")
+            raise ValueError(f"unique: nodes cannot expand the template {key!r}, because the payload is encoded; pass a literal key or a function")
         return {
             name: self.write(task_type, value, "payload") if name in ("payload", "data")
             else self.write_tasks(value) if name in _MEMBERS_WITH_TASKS else value for name, value in body.items()}
@@ -165,7 +165,7 @@ class Codec(PlainCodec):
 
     def require_decoded(self, value: typing.Any, label: str) -> typing.Any:
         if isinstance(value, _Undecoded):
-            raise Undecodable(f"the {label} cannot be decoded ({value.reason}): another codec or key has encoded it")
+            raise Undecodable(f"the {label} cannot be decoded ({value.reason}); it was encoded with a different codec or key")
         for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
             self.require_decoded(inner, label)
         return value

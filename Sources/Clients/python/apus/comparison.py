@@ -62,7 +62,7 @@ def _compare(sent: typing.Any, received: typing.Any, path: str, seen: set[tuple[
     elif type(sent) is not type(received):
         return f"{path}: an instance of {type(sent).__name__} would arrive as {type(received).__name__}. Annotate its exact class"
     elif strictness is _Strictness.EXACT and is_model_instance(sent) and sent.model_fields_set != received.model_fields_set:
-        return f"{path}: other fields are set"
+        return f"{path}: the set of explicitly assigned fields would change"
     else:
         copied = _object_state(received) or {}
         for name in _excluded_fields(sent) if strictness is not _Strictness.EXACT else ():

@@ -114,7 +114,9 @@ class Context:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the worker is shutting down. A function that can continue elsewhere should save and raise `Stopped`."""
+        """Whether the worker is shutting down. A long-running function should save a checkpoint and raise `Stopped`, so that another worker resumes
+        it.
+        """
         return self._is_stopping()
 
     @property
@@ -193,7 +195,7 @@ class Context:
                 return []
             raise TypeError("wait needs a signal or a task. To wait for a time, call apus.sleep(name, seconds) or raise apus.Later(seconds)")
         if not self.id:
-            raise RuntimeError("only a single task can wait: no task runs here, or the function handles a chunk")
+            raise RuntimeError("cannot wait outside a task, or in a function that handles a chunk")
         outcomes = {_awaited_key(entry): entry for entry in self.awaited if entry.get("status")}
         signal_keys = [wait_key("signal", name) for name in signals]
         task_keys = [wait_key("task", id.lower()) for id in option_to_json(tasks)]
@@ -258,7 +260,7 @@ class Context:
         encoded = self._encode(checkpoint, wait_counts or {})
         size = len(to_json(encoded, "checkpoint"))
         if size > MAX_CHECKPOINT_BYTES:
-            raise ValueError(f"a checkpoint may have {MAX_CHECKPOINT_BYTES} bytes as JSON, this one has {size}")
+            raise ValueError(f"the checkpoint is {size} bytes as JSON, which exceeds the limit of {MAX_CHECKPOINT_BYTES}")
         return encoded
 
     def _save(self, checkpoint: typing.Any) -> None:

@@ -28,13 +28,15 @@ def add(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Makes the cluster accept these task types before a worker has connected, and sets their defaults, queue limits and schedules. "
         "Whatever the app declared earlier and no longer declares is removed. Settings made by an operator are kept.")
-    parser.add_argument("modules", nargs="+", metavar="MODULE", help="shop.tasks, shop/tasks.py, or 'shop.*': every `tasks` module below `shop`")
+    parser.add_argument("modules", nargs="+", metavar="MODULE", help=(
+        "modules to import: shop.tasks, shop/tasks.py, or 'shop.*' for every `tasks` module in the package `shop`"
+    ))
     parser.add_argument("--app", metavar="NAME", help=(
         "the app that owns the declaration (default: the package of the modules; required if they have none). Name all modules of an app "
         "in one command, because whatever they do not declare is removed"))
     parser.add_argument("--dry-run", action="store_true", help="only show what would change")
-    parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to try, in order (APUS_URL)")
-    parser.add_argument("--timeout", type=float, default=30, metavar="S", help="seconds to wait for a node to respond (30)")
+    parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to try, in order (default: APUS_URL)")
+    parser.add_argument("--timeout", type=float, default=30, metavar="S", help="seconds to wait for a node to respond (default: 30)")
     parser.set_defaults(run=run)
 
 
@@ -48,7 +50,8 @@ def run(options: argparse.Namespace) -> int:
         return _fail(f"{', '.join(options.modules)}: no function has @apus.task", EXIT_INVALID)
     app = app_of(options)
     if not app:
-        return _fail(f"{options.modules[0]!r} is in no package, and other projects may use that module name: name the app, as --app shop", EXIT_USAGE)
+        return _fail(
+            f"{options.modules[0]!r} is not in a package, so its name may clash with other projects; set an app name, such as --app shop", EXIT_USAGE)
     try:
         client = apus.Client(*options.node, timeout=options.timeout)
         preview = None if options.app or options.dry_run else client.call("PUT", f"/api/apps/{app}?dry_run=true", declaration)
@@ -58,7 +61,7 @@ def run(options: argparse.Namespace) -> int:
     except apus.Refused as error:
         return _fail("these nodes do not support apps yet: upgrade them first" if error.status == 404 else f"{error}", EXIT_INVALID)
     except apus.Unavailable as error:
-        return _fail(f"no node responds: {error}", EXIT_UNAVAILABLE)
+        return _fail(f"the cluster is unavailable: {error}", EXIT_UNAVAILABLE)
     except ValueError as error:
         return _fail(f"{error}", EXIT_USAGE)
     print(_format_report(app, declaration, report), flush=True)
@@ -140,11 +143,11 @@ def parts(registry: apus.Registry) -> Declaration:
             continue
         queue = definition.queue
         if queue and declaration["queues"].setdefault(queue.name, queue.settings) != queue.settings:
-            raise ValueError(f"the queue {queue.name!r} has different limits at {task_type!r} than elsewhere: create one apus.Queue, and share it")
+            raise ValueError(f"the queue {queue.name!r} is declared with conflicting limits (see {task_type!r}); create one apus.Queue and share it")
         for name, schedule in named_schedules(definition):
             if existing := declaration["schedules"].get(name):
                 raise ValueError(
-                    f"two schedules are called {name!r}, of {existing['task']['task_type']!r} and of {task_type!r}: remove one, or set its name=")
+                    f"{existing['task']['task_type']!r} and {task_type!r} both have a schedule named {name!r}; remove one, or rename it with name=")
             declaration["schedules"][name] = schedule
     return declaration
 

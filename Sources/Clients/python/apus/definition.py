@@ -142,7 +142,8 @@ class Definition:
     def _check_unique(self, options: dict[str, typing.Any]) -> None:
         unique = options.get("unique")
         if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
-            raise TypeError(f"{self.name}: with \"append\" a function has one parameter, a list that receives the items of all submissions")
+            raise TypeError(
+                f'{self.name}: a function with "append" must take exactly one parameter, a list that receives the items of all submissions')
 
     # Submitting
 
@@ -155,7 +156,9 @@ class Definition:
             raise TypeError(f"{self.name}(): {error}") from None
         steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
         if steps and (self.has_payload or self.chunk):
-            raise TypeError(f"{self.name}: only a function with arguments can take a step as one. List the steps in `after`, and read `results()`")
+            raise TypeError(
+                f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
+                "`results()`")
         if self.has_payload:
             bound.apply_defaults()
             values = dict(bound.arguments)
@@ -319,7 +322,9 @@ class Call(typing.Generic[R]):
     @property
     def body(self) -> dict[str, typing.Any]:
         if self.promised:
-            raise TypeError(f"{self.definition.name}({next(iter(self.promised))}): is a step, so add the call to its workflow")
+            raise TypeError(
+                f"{self.definition.name}({next(iter(self.promised))}): this argument is a workflow step, so add the call to that workflow instead "
+                "of submitting it")
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
 
 

@@ -64,7 +64,7 @@ def safe_text(value: typing.Any) -> str:
     try:
         return str(value).encode("utf-8", "backslashreplace").decode()
     except Exception as error:  # noqa: BLE001  A user-defined exception may have a broken `__str__`.
-        return f"{type(value).__name__}, whose text raises {type(error).__name__}"
+        return f"{type(value).__name__} (converting it to a string raised {type(error).__name__})"
 
 
 def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:

@@ -33,7 +33,7 @@ def resubmit_items(context: Context, items: list[typing.Any]) -> None:
     if "batch" not in context._known:
         if not context.id:
             raise Failure(f"{len(items)} items cannot be resubmitted, because the function is not running as a single task", type="item_failed")
-        raise TypeError("again is for a function whose payload, or only parameter, is a list")
+        raise TypeError("again() requires a function whose payload, or only parameter, is a list")
     parameter, serialized, received = context._known["batch"]
     positions = _item_positions(items, received)
     if not positions:
@@ -63,6 +63,6 @@ def _item_positions(items: list[typing.Any], received: list[typing.Any]) -> list
     for item in items:
         candidates = unused.get(id(item)) or next((unused[id(other)] for other in received if unused[id(other)] and other == item), None)
         if not candidates:
-            raise ValueError("again takes items of the list that the function received, each at most as often as it occurs there")
+            raise ValueError("again() accepts only items from the list that the function received, each no more often than it occurs in that list")
         positions.append(candidates.popleft())
     return positions

@@ -32,10 +32,10 @@ def names(pattern: str) -> list[str]:
     except ModuleNotFoundError:
         spec = None
     if spec is None or not spec.submodule_search_locations:
-        raise NotFound(f"{pattern!r}: there is no package {package!r} {_search_path()}")
+        raise NotFound(f"{pattern!r}: package {package!r} not found {_search_path()}")
     found = sorted({name for path in spec.submodule_search_locations for name in _task_modules(pathlib.Path(path), package)})
     if not found:
-        raise NotFound(f"{pattern!r}: no module below {package!r} is called 'tasks'")
+        raise NotFound(f"{pattern!r}: package {package!r} contains no module named 'tasks'")
     return found
 
 
@@ -53,7 +53,7 @@ def _task_modules(directory: pathlib.Path, package: str) -> collections.abc.Iter
 def _module_name(file: pathlib.Path) -> str:
     """The name under which other modules import the file, so that it is not imported twice."""
     if not file.is_file():
-        raise NotFound(f"there is no file {file}")
+        raise NotFound(f"file {file} not found")
     file = file.resolve()
     directory = file.parent.parent if file.name == "__init__.py" else file.parent
     name = file.parent.name if file.name == "__init__.py" else file.stem
@@ -76,10 +76,10 @@ def load(patterns: collections.abc.Iterable[str]) -> list[str]:
                 importlib.import_module(name)
         except ModuleNotFoundError as error:
             if error.name and (name == error.name or name.startswith(f"{error.name}.")):
-                raise NotFound(f"there is no module {error.name!r} {_search_path()}") from None
+                raise NotFound(f"module {error.name!r} not found {_search_path()}") from None
             raise
         opened = _open_resources()
-        hazards += [f"{name} has left {description}" for key, description in opened.items() if key not in known]
+        hazards += [f"importing {name} left {description}" for key, description in opened.items() if key not in known]
         known.update(opened)
     return hazards
 
@@ -110,7 +110,7 @@ def _django_hint() -> collections.abc.Iterator[None]:
 def _open_resources() -> dict[object, str]:
     """The threads and sockets of this process. A forked child would lack the threads, and share the sockets."""
     found: dict[object, str] = {
-        thread: f"a thread ({thread.name!r})" for thread in threading.enumerate() if thread is not threading.main_thread()}
+        thread: f"a thread running ({thread.name!r})" for thread in threading.enumerate() if thread is not threading.main_thread()}
     # The library closes the sockets of its own clients after a fork.
     client_sockets = {opened.fileno() for opened in fork_guard.sockets}
     for entry in os.listdir("/dev/fd"):

@@ -124,7 +124,7 @@ class Operations:
         return typing.cast(dict[str, typing.Any], response)
 
     async def ended(self, id: str, timeout: float | None = 60) -> dict[str, typing.Any]:
-        """Waits for a task to end, and returns all of its fields. Raises `TimeoutError` after `timeout` seconds; None means no limit."""
+        """Waits for a task to finish, and returns all of its fields. Raises `TimeoutError` after `timeout` seconds; None means no limit."""
         timeout = math.inf if timeout is None else timeout
         deadline = time.monotonic() + timeout
         wait: float = _FIRST_POLL_SECONDS
@@ -156,7 +156,7 @@ class Operations:
             if task["result"] is not None or size <= len("null"):
                 return current_codec().require_decoded(task["result"], "result")
             if not task.get("result_holders"):
-                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"no node has its result of {size} bytes any more"}})
+                raise TaskFailed(task | {"error": {"type": "result_lost", "message": f"its result ({size} bytes) is no longer stored on any node"}})
             if time.monotonic() >= deadline:
                 raise Unavailable(f"task {id} is completed, but the nodes that store its result do not respond: {task['result_holders']}")
             await self._sleep(0.2)
@@ -170,7 +170,7 @@ class Operations:
         await self._request("DELETE", f"/api/tasks/{path_segment(id)}")
 
     async def complete(self, id: TaskId, result: typing.Any = None) -> bool:
-        """Completes a task of type `apus.wait`. Returns False if it had already ended, possibly through an earlier try of this request."""
+        """Completes a task of type `apus.wait`. Returns False if it had already finished, possibly through an earlier try of this request."""
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/complete", {"result": result}))["recorded"])
 
     async def fail(self, id: TaskId, message: str = "", *, type: str = "rejected") -> bool:
@@ -178,14 +178,17 @@ class Operations:
         return bool((await self.call("POST", f"/api/tasks/{path_segment(id)}/fail", {"type": type, "message": message}))["recorded"])
 
     async def signal(self, name: str, value: typing.Any = True, *, ttl: Duration | None = None) -> bool:
-        """Sets a signal for tasks that wait for it now or within `ttl` (a week). Returns False, and keeps the old value, if it was set."""
+        """Sends a signal to the tasks that wait for it now or within `ttl` (default: one week).
+
+        Returns False if the signal had already been sent, in which case the new value is ignored.
+        """
         query = "" if ttl is None else f"?ttl={math.ceil(option_to_json(ttl))}"
         return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
 
     async def upload(
         self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
     ) -> str:
-        """Stores bytes, or the file at a path, in the cluster for `ttl` (a day). Returns an id for `download`."""
+        """Stores bytes, or the file at a path, in the cluster for `ttl` (default: one day). Returns an ID for `download`."""
         if not isinstance(file, (bytes, bytearray, memoryview)):
             with open(file, "rb") as opened:  # noqa: ASYNC230  The size is limited.
                 name, file = name or os.path.basename(file), opened.read(MAX_FILE_BYTES + 1)

@@ -112,7 +112,7 @@ def check_option_names(options: dict[str, typing.Any], names: collections.abc.It
     for name in options:
         if name not in names:
             similar = difflib.get_close_matches(name, names, 1)
-            raise TypeError(f"{owner}: there is no option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
+            raise TypeError(f"{owner}: unknown option {name!r}" + (f", did you mean {similar[0]!r}?" if similar else ""))
     if options.get("submit_timeout") is not None:
         check_timeout(options["submit_timeout"], f"{owner}: submit_timeout")
     return options

@@ -134,11 +134,13 @@ class Registry:
         for task_type in task_types:
             fix = f"rename the function, or set its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{task_type}\")"
             if task_type in self.taken and not definition.has_payload:
-                raise ValueError(f"nodes run tasks of type {task_type!r} themselves, so {_qualified_name(function)} would not get them: {fix}")
+                raise ValueError(
+                    f"{task_type!r} is a built-in task type that nodes run themselves, so {_qualified_name(function)} would never be called: {fix}")
             existing = self.handlers.get(task_type)
             if existing and not _is_redefinition(existing, definition):
                 raise ValueError(
-                    f"there is a handler for {task_type!r} already: {_qualified_name(existing)}, and now {_qualified_name(function)}: {fix}")
+                    f"a handler for {task_type!r} is already registered ({_qualified_name(existing)}), so {_qualified_name(function)} cannot "
+                     f"be added: {fix}")
         existing = self.handlers.get(definition.name)
         if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
             self.definitions.update(dict.fromkeys(task_types, definition))
@@ -149,7 +151,10 @@ class Registry:
         return self._around.add(hook)
 
     def lifespan(self, hook: H) -> H:
-        """Wraps the life of a worker process, or of its event loop if the hook is `async`, in a generator function with one `yield`."""
+        """Registers setup and teardown code for each worker process, as a generator function with one `yield`.
+
+        An `async` hook runs on the event loop of the async tasks.
+        """
         return self._lifespan.add(hook)
 
     def definition(self, task_type: str) -> Definition:

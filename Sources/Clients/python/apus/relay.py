@@ -217,7 +217,7 @@ class Relay:
         if not isinstance(task, dict) or not isinstance(task.get("task_type"), str):
             raise ValueError("task_type is missing")
         if "ordering_key" in task:
-            raise ValueError("ordering_key belongs in the column of that name")
+            raise ValueError("set ordering_key in the row's ordering_key column, not in the task JSON")
         row_key = {} if "idempotency_key" in task else {"idempotency_key": row.key, "idempotency_window": self.key_window}
         columns = {name: value for name, value in (row_key | {"ordering_key": row.ordering_key}).items() if value is not None and name not in task}
         body = (row.task if isinstance(row.task, bytes) else row.task.encode()).lstrip()
@@ -290,10 +290,10 @@ def run(options: argparse.Namespace) -> int:
             with relay._table() as table:
                 table.create()
         if options.retry:
-            print(f"rows that are ready again: {relay.retry()}")
+            print(f"rows requeued: {relay.retry()}")
         if options.once:
             remaining = relay.drain()
-            print(f"rows that are left: {remaining}")
+            print(f"rows remaining: {remaining}")
             return _EXIT_ROWS_REMAIN if remaining else 0
     except Exception as error:  # noqa: BLE001  Each driver has its own exceptions.
         return _fail(_describe(error), _EXIT_UNAVAILABLE)
@@ -312,7 +312,7 @@ def _run_until_signal(relay: Relay) -> None:
     thread = relay.start()
     for number in STOP_SIGNALS:
         signal.signal(number, handle_signal)
-    apus.log.info("the relay serves apus_outbox")
+    apus.log.info("relay started for table apus_outbox")
     while thread.is_alive() and not relay._stop.is_set():
         thread.join(TICK_SECONDS)
     # The thread may be blocked in a connection attempt, which cannot be interrupted.

@@ -90,7 +90,7 @@ class StepStore:
 
     def checkpoint_for_suspension(self, seconds: float) -> dict[str, typing.Any]:
         """A checkpoint whose files outlive a suspension of that length."""
-        with self._lock, _storage_errors("the results of the steps cannot be kept for the wait"):
+        with self._lock, _storage_errors("the step results cannot be saved before the wait"):
             return self._checkpoint(seconds)
 
     def _checkpoint(self, idle_seconds: float) -> dict[str, typing.Any]:
@@ -169,6 +169,9 @@ def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
         if error.status in (404, 410):
             raise Failure(f"{problem}: their file has expired or is lost ({error}). Submit the task again", type="steps_lost",
                           retryable=False) from None
-        hint = ". Results beyond 3 KiB in total are stored in files: return less, or give the worker a token without patterns"
+        hint = (
+            ". Results beyond 3 KiB in total are stored in files: return less data, or give the worker a token that is not restricted to queues "
+            "or task types"
+        )
         raise Failure(f"{problem}: {error}{hint if error.status == 403 else ''}", type="step_storage_refused",
                       retryable=error.status not in (400, 403, 413, 422)) from None

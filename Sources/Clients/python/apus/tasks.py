@@ -57,7 +57,7 @@ class TaskHandle(TaskReference, typing.Generic[R]):
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits for the task to end, and returns its final status. Raises `TimeoutError` if it does not end in time."""
+        """Waits for the task to finish, and returns its final status. Raises `TimeoutError` if it does not finish in time."""
         from apus.client import default_client
 
         return str(default_client()._ended(self.id, timeout)["status"])

@@ -1,6 +1,6 @@
 """Builds workflows from calls, submits them in parts, and retries them.
 
-A step can be an argument of a later call. That call's payload then has the member `apus:results`, which maps each such parameter to the
+A step can be an argument of a later call. That call's payload then has the field `apus:results`, which maps each such parameter to the
 source of its value: an index into the task's parents, a list of indexes, or "group".
 """
 
@@ -134,7 +134,7 @@ class Workflow:
         order.add(ship.call(paid, boxes))
         order.submit().wait()
 
-    `options` are members of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls. `submit_timeout` bounds
+    `options` are fields of `POST /api/workflows`. `on_success`, `on_failure` and `always` take calls. `submit_timeout` bounds
     all requests of `submit` together. Without it, each request has the shortest `submit_timeout` of the calls, or the client's timeout.
     """
 
@@ -194,7 +194,7 @@ class Workflow:
 
     @staticmethod
     def signal(name: str) -> typing.Any:
-        """Stands for the value of a signal, as an argument or in `after`."""
+        """Returns a placeholder for the value of a signal, to use as an argument of a step or in `after`."""
         return _Signal(name)
 
     def _task(self, task: typing.Any, payload: typing.Any = None) -> JSON:
@@ -292,9 +292,13 @@ class Workflow:
         """Checks limits that a node would enforce only at a later part, after the first steps have run."""
         ungrouped = sizes.pop(None, 0)
         if ungrouped + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
-            raise ValueError(f"{ungrouped} steps have `undo` or wait for a group; a workflow in parts may have {_MAX_STEPS - 1} such steps")
+            raise ValueError(
+                f"{ungrouped} steps have `undo` or wait for a group, but a workflow that is sent in several requests is limited to "
+                f"{_MAX_STEPS - 1} such steps")
         if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
-            raise ValueError(f"a workflow may have {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, this one has {sizes.total()} in {len(sizes)}")
+            raise ValueError(
+                f"a workflow is limited to {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, but this one has {sizes.total()} steps in "
+                f"{len(sizes)} groups")
         if name := next((name for name, members in self._awaited_groups.items() if len(members) != sizes[name]), None):
             raise ValueError(f"a step waits for some steps of the group {name!r}, but must wait for all of them")
 
@@ -355,7 +359,7 @@ class WorkflowHandle(TaskHandle[None]):
         return str(self.state()["status"])
 
     def wait(self, timeout: float | None = 60) -> str:
-        """Waits until the workflow has ended or is `paused`, and returns its status. Raises `TimeoutError` after `timeout` seconds."""
+        """Waits until the workflow finishes or pauses, and returns its status. Raises `TimeoutError` after `timeout` seconds."""
         if self._workflow._steps and self._workflow._options.get("on_task_failure") != "pause":
             return super().wait(timeout)
         deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
@@ -369,7 +373,7 @@ class WorkflowHandle(TaskHandle[None]):
         return str(status)
 
     def cancel(self) -> None:
-        """Cancels the waiting steps, and undoes the completed steps."""
+        """Cancels the steps that have not started, and compensates the completed steps. Running steps continue."""
         default_client().call("DELETE", f"/api/workflows/{self.id}")
 
     def retry(self, payloads: collections.abc.Mapping[typing.Any, typing.Any] | None = None, /, **more: typing.Any) -> None:
@@ -444,4 +448,4 @@ def fill_in_results(payload: JSON, context: Context) -> JSON:
     try:
         return arguments | {name: value(source) for name, source in sources.items()}
     except (AttributeError, IndexError, TypeError):
-        raise permanent_failure(f"{RESULTS_MEMBER} does not fit the {len(context.parents)} tasks that this one waits for: {sources!a:.80}") from None
+        raise permanent_failure(f"{RESULTS_MEMBER} does not match the task's {len(context.parents)} dependencies: {sources!a:.80}") from None

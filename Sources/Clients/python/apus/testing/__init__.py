@@ -10,7 +10,7 @@
 Payloads and results pass through JSON, and functions run as in a worker, but one at a time and in the test's thread. Waiting for a result
 runs all due tasks. In async tests, `arun`, `aadvance` and async waits run async functions on the test's event loop.
 
-Invalid requests are rejected as a node rejects them. Features that need a real node raise `NotInMemory`: callbacks, backups, the cluster's
+Invalid requests are rejected as a node rejects them. Features that need a real node raise `NotInMemory`: webhooks, backups, the cluster's
 state, and task types that contact other services. A test provides a replacement for such types, and for those that other programs serve:
 
     @apus_cluster.task("http")

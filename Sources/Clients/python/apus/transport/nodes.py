@@ -39,11 +39,12 @@ class NodeList(ProcessLocal):
     def __init__(self, urls: collections.abc.Sequence[str], token: str | None = None) -> None:
         urls = urls or [url for url in re.split(r"[,\s]+", os.environ.get("APUS_URL", "")) if url]
         if not urls:
-            raise ValueError("name at least one node, such as http://127.0.0.1:8000, here or in the environment variable APUS_URL")
+            raise ValueError("no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
         # A token that was read from a file usually ends with a newline.
         token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
         if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
-            raise ValueError("the token (APUS_TOKEN) is invalid: expected one word that begins with apus_, as `apus token add` prints it")
+            raise ValueError(
+                "the API token (APUS_TOKEN) is malformed; expected a single word that starts with apus_, as printed by `apus tokens create`")
         self.addresses = [with_proxy(Address.of(url, token)) for url in urls]
         #: Whether an outage has been logged, so that the pollers that share this list log it only once.
         self.is_outage_logged = False

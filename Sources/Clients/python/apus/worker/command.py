@@ -14,19 +14,27 @@ from apus.worker.settings import Settings
 def add(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("modules", nargs="*", metavar="MODULE", help="shop.tasks, shop/tasks.py, or 'shop.*' for every module `tasks` in the package `shop`")
-    option("--node", nargs="+", action="extend", default=[], metavar="URL", help="the nodes to use, with failover between them (APUS_URL)")
-    option("--slots", type=_slots, default=4, metavar="N", help="processes, each of which runs one task at a time (4)")
-    option("--async-slots", type=_slots, default=100, metavar="N", help="`async` tasks that run at once, in one more process (100)")
-    option("--queues", nargs="+", action="extend", default=[], metavar="QUEUE", help="take tasks only from these queues (all)")
-    option("--name", default="", help="the worker's name in the cluster (the host name)")
+    option("--node", nargs="+", action="extend", default=[], metavar="URL", help="node URLs, with failover between them (default: APUS_URL)")
+    option("--slots", type=_slots, default=4, metavar="N", help="number of worker processes, each running one task at a time (default: 4)")
+    option("--async-slots", type=_slots, default=100, metavar="N", help=(
+        "number of `async` tasks to run concurrently, in one additional process (default: 100)"
+    ))
+    option("--queues", nargs="+", action="extend", default=[], metavar="QUEUE", help="take tasks only from these queues (default: all)")
+    option("--name", default="", help="the worker's name in the cluster (default: the host name)")
     option("--app", default="", help="the application and its version, such as 'shop 41', for `apus workers` and the dashboard")
     option("--max-tasks", type=_positive, default=0, metavar="N", help="replace a process after this many tasks")
-    option("--max-memory", type=_bytes, default=0, metavar="SIZE", help="replace a process that uses more memory after a task, such as 500M")
-    option("--stop-seconds", type=_seconds, default=25, metavar="S", help="the longest time from SIGTERM or Ctrl-C to the exit (25)")
+    option("--max-memory", type=_bytes, default=0, metavar="SIZE", help=(
+        "replace a process if it uses more than this much memory after a task, such as 500M"
+    ))
+    option("--stop-seconds", type=_seconds, default=25, metavar="S", help=(
+        "seconds to allow for a graceful shutdown after SIGTERM or Ctrl-C (default: 25)"
+    ))
     option("--health", type=_health_target, default="", metavar="[HOST:]PORT|FILE",
            help="serve /livez, /readyz and /metrics on a port, or touch a file every second")
     option("--reload", action="store_true", help="import the modules again when a source file changes; running tasks keep the old code")
-    option("--log-level", default="", choices=["DEBUG", "INFO", "WARNING", "ERROR"], help="overrides the application's level (INFO)")
+    option("--log-level", default="", choices=["DEBUG", "INFO", "WARNING", "ERROR"], help=(
+        "log level, which overrides the application's (default: INFO)"
+    ))
     parser.set_defaults(run=run)
 
 
@@ -36,10 +44,10 @@ def run(options: argparse.Namespace) -> int:
     from apus.worker import supervisor
 
     if not options.modules:
-        return _usage_error("name a module, such as shop.tasks, before the options, since some options take several values")
+        return _usage_error("no module was given; put one such as shop.tasks before the options, because some options take several values")
     nodes = options.node or [url for url in re.split(r"[\s,]+", os.environ.get("APUS_URL", "")) if url]
     if not nodes:
-        return _usage_error("name a node, such as --node http://127.0.0.1:8000, or set APUS_URL")
+        return _usage_error("no node URL is configured; pass --node http://127.0.0.1:8000, or set APUS_URL")
     try:
         Client(*nodes)
     except ValueError as error:
@@ -64,7 +72,7 @@ def _positive(text: str) -> int:
 def _slots(text: str) -> int:
     """The cluster grants a worker at most 1,000 leases."""
     if not text.isdecimal() or not 1 <= int(text) <= 1000:
-        raise argparse.ArgumentTypeError(f"must be 1...1000, got {text!r}")
+        raise argparse.ArgumentTypeError(f"must be between 1 and 1000, got {text!r}")
     return int(text)
 
 

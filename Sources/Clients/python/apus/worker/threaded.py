@@ -79,15 +79,15 @@ class Worker(Registry, ProcessLocal):
         self._registered = threading.Event()
 
     def run(self, *, signals: bool = True) -> None:
-        """Works until `stop` is called or, with `signals`, until SIGTERM or SIGINT. A second signal exits the process at once.
+        """Runs the worker until `stop` is called or, with `signals`, until SIGTERM or SIGINT. A second signal exits the process immediately.
 
-        Raises `SystemExit` with code 75 once every slot is held by a function that keeps running after its attempt.
+        Raises `SystemExit` with code 75 once every slot is held by a function that keeps running after its attempt has ended.
         """
         self._run(signals, contextlib.nullcontext())
 
     @contextlib.contextmanager
     def running(self) -> collections.abc.Iterator[Worker]:
-        """Works in a thread until the `with` block ends. The block starts once the cluster knows the worker's task types."""
+        """Runs the worker in a thread until the `with` block ends. The block starts once the cluster knows the worker's task types."""
         thread = threading.Thread(target=self.run, kwargs={"signals": False}, name="apus-worker")
         thread.start()
         try:
@@ -99,7 +99,10 @@ class Worker(Registry, ProcessLocal):
             thread.join()
 
     def stop(self) -> None:
-        """Takes no more tasks. `run` returns once the running ones end, or after `stop_seconds`. Safe in any thread and in signal handlers."""
+        """Starts a graceful shutdown: `run` returns once the running tasks finish, or after `stop_seconds`.
+
+        It is safe to call from any thread and from signal handlers.
+        """
         if self._stop_at is None:
             # Timeouts above a few years overflow.
             self._stop_at = time.monotonic() + min(self.stop_seconds, 1e7)

@@ -8,6 +8,6 @@ TICK_SECONDS = 0.25
 EXIT_SECONDS = 2
 #: How long a worker that is exiting tries to return its leases.
 FINAL_REQUEST_SECONDS = 0.5
-DRAINING_MESSAGE = "the worker takes no more tasks and stops within %g s; signal again to stop at once"
+DRAINING_MESSAGE = "shutting down: running tasks have %g s to finish; send the signal again to stop immediately"
 #: EX_TEMPFAIL: every slot is stuck, so the worker must be restarted.
 EXIT_ALL_STUCK = 75
