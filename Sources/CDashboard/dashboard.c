@@ -1,13 +1,19 @@
 #include "CDashboard.h"
 
-// The program has to serve the page from any folder, with its sources gone. Each file of `page` stands here twice; a test
-// compares the list with the folder.
+// The files are embedded so that the binary can serve the dashboard without its sources. Each file in `page` is listed
+// twice below; a test compares the list with the directory.
 
-// A standard of C has it since 2024, and the compiler names it an extension of older ones.
+// #embed is standard in C23, and the compiler reports it as an extension in earlier language modes.
 #pragma clang diagnostic ignored "-Wc23-extensions"
 
 static const unsigned char actions_js[] = {
 #embed "page/actions.js"
+};
+static const unsigned char activity_js[] = {
+#embed "page/activity.js"
+};
+static const unsigned char alerts_js[] = {
+#embed "page/alerts.js"
 };
 static const unsigned char api_js[] = {
 #embed "page/api.js"
@@ -15,14 +21,14 @@ static const unsigned char api_js[] = {
 static const unsigned char app_js[] = {
 #embed "page/app.js"
 };
-static const unsigned char card_js[] = {
-#embed "page/card.js"
-};
 static const unsigned char dom_js[] = {
 #embed "page/dom.js"
 };
 static const unsigned char errors_js[] = {
 #embed "page/errors.js"
+};
+static const unsigned char failover_js[] = {
+#embed "page/failover.js"
 };
 static const unsigned char format_js[] = {
 #embed "page/format.js"
@@ -32,6 +38,9 @@ static const unsigned char graph_js[] = {
 };
 static const unsigned char header_js[] = {
 #embed "page/header.js"
+};
+static const unsigned char history_js[] = {
+#embed "page/history.js"
 };
 static const unsigned char icon_svg[] = {
 #embed "page/icon.svg"
@@ -51,8 +60,8 @@ static const unsigned char login_js[] = {
 static const unsigned char nodes_js[] = {
 #embed "page/nodes.js"
 };
-static const unsigned char now_js[] = {
-#embed "page/now.js"
+static const unsigned char overview_js[] = {
+#embed "page/overview.js"
 };
 static const unsigned char pages_css[] = {
 #embed "page/pages.css"
@@ -60,32 +69,26 @@ static const unsigned char pages_css[] = {
 static const unsigned char parts_js[] = {
 #embed "page/parts.js"
 };
-static const unsigned char past_js[] = {
-#embed "page/past.js"
-};
-static const unsigned char plans_js[] = {
-#embed "page/plans.js"
-};
 static const unsigned char plot_js[] = {
 #embed "page/plot.js"
 };
 static const unsigned char queues_js[] = {
 #embed "page/queues.js"
 };
+static const unsigned char replicas_js[] = {
+#embed "page/replicas.js"
+};
 static const unsigned char rows_js[] = {
 #embed "page/rows.js"
+};
+static const unsigned char schedules_js[] = {
+#embed "page/schedules.js"
 };
 static const unsigned char sources_js[] = {
 #embed "page/sources.js"
 };
-static const unsigned char stage_js[] = {
-#embed "page/stage.js"
-};
 static const unsigned char state_js[] = {
 #embed "page/state.js"
-};
-static const unsigned char story_js[] = {
-#embed "page/story.js"
 };
 static const unsigned char stream_js[] = {
 #embed "page/stream.js"
@@ -102,9 +105,6 @@ static const unsigned char task_js[] = {
 static const unsigned char tasks_js[] = {
 #embed "page/tasks.js"
 };
-static const unsigned char troubles_js[] = {
-#embed "page/troubles.js"
-};
 static const unsigned char types_js[] = {
 #embed "page/types.js"
 };
@@ -117,38 +117,38 @@ static const unsigned char workflows_js[] = {
 
 static const struct dashboard_file files[] = {
     {"actions.js", actions_js, sizeof actions_js},
+    {"activity.js", activity_js, sizeof activity_js},
+    {"alerts.js", alerts_js, sizeof alerts_js},
     {"api.js", api_js, sizeof api_js},
     {"app.js", app_js, sizeof app_js},
-    {"card.js", card_js, sizeof card_js},
     {"dom.js", dom_js, sizeof dom_js},
     {"errors.js", errors_js, sizeof errors_js},
+    {"failover.js", failover_js, sizeof failover_js},
     {"format.js", format_js, sizeof format_js},
     {"graph.js", graph_js, sizeof graph_js},
     {"header.js", header_js, sizeof header_js},
+    {"history.js", history_js, sizeof history_js},
     {"icon.svg", icon_svg, sizeof icon_svg},
     {"index.html", index_html, sizeof index_html},
     {"kit.js", kit_js, sizeof kit_js},
     {"list.js", list_js, sizeof list_js},
     {"login.js", login_js, sizeof login_js},
     {"nodes.js", nodes_js, sizeof nodes_js},
-    {"now.js", now_js, sizeof now_js},
+    {"overview.js", overview_js, sizeof overview_js},
     {"pages.css", pages_css, sizeof pages_css},
     {"parts.js", parts_js, sizeof parts_js},
-    {"past.js", past_js, sizeof past_js},
-    {"plans.js", plans_js, sizeof plans_js},
     {"plot.js", plot_js, sizeof plot_js},
     {"queues.js", queues_js, sizeof queues_js},
+    {"replicas.js", replicas_js, sizeof replicas_js},
     {"rows.js", rows_js, sizeof rows_js},
+    {"schedules.js", schedules_js, sizeof schedules_js},
     {"sources.js", sources_js, sizeof sources_js},
-    {"stage.js", stage_js, sizeof stage_js},
     {"state.js", state_js, sizeof state_js},
-    {"story.js", story_js, sizeof story_js},
     {"stream.js", stream_js, sizeof stream_js},
     {"style.css", style_css, sizeof style_css},
     {"submit.js", submit_js, sizeof submit_js},
     {"task.js", task_js, sizeof task_js},
     {"tasks.js", tasks_js, sizeof tasks_js},
-    {"troubles.js", troubles_js, sizeof troubles_js},
     {"types.js", types_js, sizeof types_js},
     {"workers.js", workers_js, sizeof workers_js},
     {"workflows.js", workflows_js, sizeof workflows_js},

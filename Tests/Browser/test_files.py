@@ -1,5 +1,6 @@
 """What the files of the page promise: their size, the contrast of their colours, and no markup from strings."""
 
+import gzip
 import pathlib
 import re
 
@@ -42,8 +43,8 @@ def test_marks_can_be_seen(theme):
             assert contrast(colour[mark], colour[ground]) >= 3, f"{mark} on {ground}"
 
 
-def test_the_page_is_small():
-    assert sum(file.stat().st_size for file in FILES) <= 200_000
+def test_the_page_is_small_when_compressed():
+    assert sum(len(gzip.compress(file.read_bytes())) for file in FILES) <= 120_000
 
 
 def test_no_element_is_made_from_a_string():

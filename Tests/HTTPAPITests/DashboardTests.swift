@@ -25,7 +25,36 @@ import Testing
         #expect(try await api(.get, "/assets/none.js").problem().status == 404)
     }
 
-    @Test func itIsSmall() { #expect(PageFile.all.values.reduce(0) { $0 + $1.bytes.count } <= 200_000) }
+    /// The budget applies to the bytes that a browser downloads, so comments and formatting cost little.
+    @Test func compressedSizeIsWithinBudget() {
+        let sizes: [Int] = PageFile.all.values.map { (PageFile.gzipped[$0.name] ?? $0.bytes).count }
+        #expect(sizes.reduce(0, +) <= 120_000)
+    }
+
+    @Test func gzipFollowsAcceptEncoding() async throws {
+        let accepting = ["gzip", "br, GZIP;q=0.5", "*", "x-gzip", "identity;q=0.1, gzip ; q=0.2"]
+        let refusing = [
+            "", "br", "identity", "gzip;q=0", "gzip; q=0.000, *", "*;q=0", "gzip;q=0.5, identity", "gzip;q=x",
+        ]
+        for value in accepting + refusing {
+            let response = try await api(.get, "/assets/app.js", headers: [.acceptEncoding: value])
+            let isCompressed = accepting.contains(value)
+            #expect((response.headers[.contentEncoding] == "gzip") == isCompressed, "\(value)")
+            #expect(response.body.starts(with: [0x1f, 0x8b]) == isCompressed, "\(value)")
+            #expect(response.headers[.vary] == "Accept-Encoding")
+        }
+    }
+
+    @Test func eachEncodingHasItsOwnEntityTag() async throws {
+        let plain = try await api(.get, "/")
+        let compressed = try await api(.get, "/", headers: [.acceptEncoding: "gzip"])
+        let plainTag = try #require(plain.headers[.eTag])
+        let gzipTag = try #require(compressed.headers[.eTag])
+        let cached = try await api(.get, "/", headers: [.acceptEncoding: "gzip", .ifNoneMatch: gzipTag])
+        #expect(cached.status == 304 && cached.headers[.vary] == "Accept-Encoding")
+        let otherEncoding = try await api(.get, "/", headers: [.acceptEncoding: "gzip", .ifNoneMatch: plainTag])
+        #expect(otherEncoding.status == 200)
+    }
 
     /// What users name and send gets into the page as text alone, and nothing is asked of anybody but the members.
     @Test func nothingOfItRunsWhatItIsGiven() throws {

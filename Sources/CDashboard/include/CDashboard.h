@@ -2,12 +2,15 @@
 
 #include <stddef.h>
 
-/// A file of the dashboard, as it lies in the program.
+/// A dashboard file that is embedded in the binary.
 struct dashboard_file {
     const char *name;
     const unsigned char *bytes;
     size_t length;
 };
 
-/// The file at this place in the list; null behind the last one.
+/// Returns the file at `index`, or null past the last file.
 const struct dashboard_file *dashboard_file_at(size_t index);
+
+/// Compresses `input` with gzip. Returns the number of bytes written, or 0 if the result exceeds `capacity` or zlib fails.
+size_t dashboard_gzip(const unsigned char *input, size_t length, unsigned char *output, size_t capacity);

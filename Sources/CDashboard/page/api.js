@@ -4,15 +4,21 @@
 export const home = location.origin + location.pathname.replace(/\/[^/]*$/, "");
 
 // `left` ends reads from a node that is left. `can`: what its `hello` names; until then all.
-export const server = {base: home, name: null, members: [], left: new AbortController(), can: "errors,max_age,past,search,troubles,waiting,workflows"};
-export const can = name => server.can.includes(name);
+export const server = {
+  base: home,
+  name: null,
+  members: [],
+  left: new AbortController(),
+  can: "errors,max_age,past,search,troubles,waiting,workflows",
+};
+export const can = (name) => server.can.includes(name);
 
 // For each answer: how long the nodes worked for it, and when it was true, by `performance.now()`.
 export const timings = new WeakMap();
 
 // Whether this browser may ask a member itself: not by another scheme, nor another machine's loopback.
 const local = /localhost|\/127|::1/;
-export const near = http => http.startsWith(location.protocol) && (local.test(home) || !local.test(http));
+export const near = (http) => http.startsWith(location.protocol) && (local.test(home) || !local.test(http));
 
 // Keeps a token for this tab, or forgets it, and begins anew. No cookie: all ports of a host would share it.
 export function enter(token) {
@@ -28,11 +34,14 @@ function takeLink() {
 }
 
 // `refused` is told why a node wants another token; once `locked`, nothing is asked any more.
-export const pass = {token: takeLink() ?? sessionStorage.getItem("token"), name: null, locked: false, refused() {}};
+export const pass = { token: takeLink() ?? sessionStorage.getItem("token"), name: null, locked: false, refused() {} };
 sessionStorage.setItem("token", pass.token ?? "");
-addEventListener("hashchange", () => { const token = takeLink(); if (token) enter(token); });
+addEventListener("hashchange", () => {
+  const token = takeLink();
+  if (token) enter(token);
+});
 
-export const bearer = (token = pass.token) => token ? {Authorization: `Bearer ${token}`} : {};
+export const bearer = (token = pass.token) => token ? { Authorization: `Bearer ${token}` } : {};
 
 export class Problem extends Error {
   constructor(problem) {
@@ -42,35 +51,49 @@ export class Problem extends Error {
 }
 
 async function ask(base, method, path, query, body, signals, token) {
-  if (pass.locked && !token) throw new Problem({title: "Not signed in", detail: "This cluster wants a token."});
+  if (pass.locked && !token) throw new Problem({ title: "Not signed in", detail: "This cluster wants a token." });
   const given = Object.entries(query ?? {}).filter(([, value]) => value || value === 0);
   const search = String(new URLSearchParams(given)).replaceAll("+", "%20");
-  const begin = performance.now(), response = await fetch((near(base) ? base : home) + address(path) + (search && `?${search}`), {
-    method, signal: AbortSignal.any(signals), headers: bearer(token),
-    ...(body ?? null) !== null && {body: JSON.stringify(body), headers: {"Content-Type": "application/json", ...bearer()}},
-  });
+  const begin = performance.now(),
+    response = await fetch((near(base) ? base : home) + address(path) + (search && `?${search}`), {
+      method,
+      signal: AbortSignal.any(signals),
+      headers: bearer(token),
+      ...(body ?? null) !== null &&
+        { body: JSON.stringify(body), headers: { "Content-Type": "application/json", ...bearer() } },
+    });
   const answer = response.headers.get("Content-Type")?.includes("json") ? await response.json() : await response.text();
-  const told = name => response.headers.get("Server-Timing")?.match(`${name};dur=([\\d.]+)`)?.[1];
-  if (typeof answer === "object") timings.set(answer, {work: Number(told("work") ?? performance.now() - begin), at: begin - (told("age") ?? 0)});
+  const told = (name) => response.headers.get("Server-Timing")?.match(`${name};dur=([\\d.]+)`)?.[1];
+  if (typeof answer === "object") {
+    timings.set(answer, { work: Number(told("work") ?? performance.now() - begin), at: begin - (told("age") ?? 0) });
+  }
   if (response.ok) return answer;
   // Behind a load balancer any request may meet an older node.
-  if (query?.max_age && JSON.stringify(answer).includes("?max_age")) return ask(base, method, path, {...query, max_age: null}, body, signals, token);
+  if (query?.max_age && JSON.stringify(answer).includes("?max_age")) {
+    return ask(base, method, path, { ...query, max_age: null }, body, signals, token);
+  }
   if (answer.type === "/docs#unauthorized") pass.refused(answer.detail);
-  throw new Problem(answer.title ? answer : {title: `Error ${response.status}`, detail: String(answer).slice(0, 200)});
+  throw new Problem(
+    answer.title ? answer : { title: `Error ${response.status}`, detail: String(answer).slice(0, 200) },
+  );
 }
 
 function address(path) {
   if (!Array.isArray(path)) return path;
   // A proxy may unescape the dots of a link.
-  if (path.join("/").split("/").includes("..")) throw new Problem({title: "No name", detail: path[1]});
+  if (path.join("/").split("/").includes("..")) throw new Problem({ title: "No name", detail: path[1] });
   return `/api/${path.map(encodeURIComponent).join("/")}`;
 }
 
 export async function get(path, query, token) {
   const tried = new Set();
   for (;;) {
-    const base = [server.base, ...server.members.filter(m => m.ready).map(m => m.http)].find(base => !tried.has(base));
-    if (base === undefined) throw new Problem({title: "No answer", detail: "No node can be reached from this browser."});
+    const base = [server.base, ...server.members.filter((m) => m.ready).map((m) => m.http)].find((base) =>
+      !tried.has(base)
+    );
+    if (base === undefined) {
+      throw new Problem({ title: "No answer", detail: "No node can be reached from this browser." });
+    }
     tried.add(base);
     try {
       return await ask(base, "GET", path, query, null, [AbortSignal.timeout(5000), server.left.signal], token);
@@ -83,11 +106,14 @@ export async function get(path, query, token) {
 export const all = async (name, read = get) => (await read([name]))[name.replace("-", "_")] ?? [];
 
 // Sent once: after a lost answer nobody knows whether it was done.
-export async function send(method, path, body, query, {http = server.base, name = server.name} = {}) {
+export async function send(method, path, body, query, { http = server.base, name = server.name } = {}) {
   try {
     return await ask(http, method, path, query, body, [AbortSignal.timeout(70000)]);
   } catch (error) {
     if (error instanceof Problem) throw error;
-    throw new Problem({title: "No answer", detail: `${name ?? "The node"} did not answer. It is not known whether this was done.`});
+    throw new Problem({
+      title: "No answer",
+      detail: `${name ?? "The node"} did not answer. It is not known whether this was done.`,
+    });
   }
 }

@@ -1,19 +1,37 @@
 // What the page knows of the cluster, made from the events of the stream.
 
-import {clock, missing, now, sum} from "./format.js";
-import {can, get, server, timings} from "./api.js";
+import { clock, missing, now, sum } from "./format.js";
+import { can, get, server, timings } from "./api.js";
 
 // `at`: when the newest sample was taken, by the cluster's clock. `heard`: when anything came, by this browser's.
-export const live = {members: [], cluster: null, sample: null, warnings: [], notices: [], at: null, heard: 0, paused: false, rates: {flows: []}};
+export const live = {
+  members: [],
+  cluster: null,
+  sample: null,
+  warnings: [],
+  notices: [],
+  at: null,
+  heard: 0,
+  paused: false,
+  rates: { flows: [] },
+};
 
 let ends = [];
 
-export const atEnd = f => { ends.push(f); };
+export const atEnd = (f) => {
+  ends.push(f);
+};
 
 // Gives what `make` gives, and a function that ends what it has begun to listen to and to repeat.
 export function life(make) {
   const outer = ends, mine = ends = [];
-  try { return [make(), () => { for (const end of mine.splice(0)) end(); }]; } finally { ends = outer; }
+  try {
+    return [make(), () => {
+      for (const end of mine.splice(0)) end();
+    }];
+  } finally {
+    ends = outer;
+  }
 }
 
 const listeners = {};
@@ -27,7 +45,11 @@ export function on(name, f) {
 
 export function emit(name, value) {
   for (const f of [...listeners[name] ?? []]) {
-    try { f(value); } catch (error) { console.error(error); }
+    try {
+      f(value);
+    } catch (error) {
+      console.error(error);
+    }
   }
 }
 
@@ -40,23 +62,29 @@ export function repeat(ms, f, failed = () => {}, most = 4000) {
     const mine = ++turns;
     let work = 0, at = performance.now();
     async function ask(path, query) {
-      const answer = await get(path, {...query, max_age: can("max_age") && (asked ? "0" : 0.5)}), timing = timings.get(answer);
+      const answer = await get(path, { ...query, max_age: can("max_age") && (asked ? "0" : 0.5) }),
+        timing = timings.get(answer);
       if (mine !== turns) throw new Error("overtaken");
       work += timing.work;
       at = Math.min(at, timing.at);
       return answer;
     }
     clearTimeout(timer);
-    if (asked || !document.hidden && !live.paused) await f(ask).then(() => renew.at = at, error => {
-      if (mine !== turns) return;
-      if (!error.title) console.error(error);
-      failed(error);
-    });
+    if (asked || !document.hidden && !live.paused) {
+      await f(ask).then(() => renew.at = at, (error) => {
+        if (mine !== turns) return;
+        if (!error.title) console.error(error);
+        failed(error);
+      });
+    }
     if (mine === turns) timer = setTimeout(turn, Math.max(ms, Math.min(most, 20 * work)));
   }
   const renew = () => turn(true);
   on("acted", renew);
-  atEnd(() => { turns++; clearTimeout(timer); });
+  atEnd(() => {
+    turns++;
+    clearTimeout(timer);
+  });
   // The caller may have more to set up.
   queueMicrotask(() => turns || renew());
   return renew;
@@ -64,7 +92,12 @@ export function repeat(ms, f, failed = () => {}, most = 4000) {
 
 let frame = 0;
 function changed() {
-  if (!live.paused) frame ||= requestAnimationFrame(() => { frame = 0; emit("change", live); });
+  if (!live.paused) {
+    frame ||= requestAnimationFrame(() => {
+      frame = 0;
+      emit("change", live);
+    });
+  }
 }
 
 export function pause(paused) {
@@ -98,18 +131,20 @@ const handlers = {
     live.members = server.members = event.members;
     document.body.classList.toggle("reader", event.read_only);
   },
-  cluster({cluster}) {
+  cluster({ cluster }) {
     live.cluster = cluster;
     live.warnings = cluster.warnings;
     live.notices = cluster.notices ?? [];
-    for (const {name, state, http} of cluster.members) note(name, state, http);
+    for (const { name, state, http } of cluster.members) note(name, state, http);
   },
-  member({name, state, at}) {
+  member({ name, state, at }) {
     note(name, state);
-    const member = live.cluster?.members.find(m => m.name === name);
-    if (member) Object.assign(member, {state, since: at});
+    const member = live.cluster?.members.find((m) => m.name === name);
+    if (member) Object.assign(member, { state, since: at });
   },
-  warning({warnings}) { live.warnings = warnings; },
+  warning({ warnings }) {
+    live.warnings = warnings;
+  },
   sample(event) {
     live.sample = event;
     live.at = Date.parse(event.at);
@@ -120,51 +155,62 @@ const handlers = {
 };
 
 function note(name, state, http) {
-  let member = live.members.find(m => m.name === name);
-  if (!member && http) live.members.push(member = {name, http: `http://${http}`});
+  let member = live.members.find((m) => m.name === name);
+  if (!member && http) live.members.push(member = { name, http: `http://${http}` });
   if (member) member.ready = state === "alive";
 }
 
 export const nodes = (sample = live.sample) => Object.values(sample?.nodes ?? {}).filter(Boolean);
-export const running = node => sum(Object.values(node.running));
+export const running = (node) => sum(Object.values(node.running));
 
 // How much a counter has grown from one sample to another. A process that began anew counts from zero, and is left out.
-const grown = (kind, from, to) => sum(Object.entries(to.nodes), ([name, node]) => Math.max(0, node?.[kind] - from.nodes[name]?.[kind] || 0));
+const grown = (kind, from, to) =>
+  sum(Object.entries(to.nodes), ([name, node]) => Math.max(0, node?.[kind] - from.nodes[name]?.[kind] || 0));
 
 let recent = [];
 
 // Rates are means over two seconds: long enough for slow tasks, short enough to see a change.
 function measure(event) {
-  recent = [...recent.filter(s => s.node === event.node && live.at - Date.parse(s.at) <= 2000), event];
-  const first = recent[0], time = (live.at - Date.parse(first.at)) / 1000, before = new Map(first.flows.map(([from, to, n]) => [`${from}>${to}`, n]));
-  live.rates = time < 0.2 ? {flows: []} : {
-    ...Object.fromEntries(["done", "failed", "accepted"].map(kind => [kind, grown(kind, first, event) / time])),
-    flows: event.flows.map(([from, to, n]) => ({from, to, rate: Math.max(0, n - (before.get(`${from}>${to}`) ?? 0)) / time})),
+  recent = [...recent.filter((s) => s.node === event.node && live.at - Date.parse(s.at) <= 2000), event];
+  const first = recent[0],
+    time = (live.at - Date.parse(first.at)) / 1000,
+    before = new Map(first.flows.map(([from, to, n]) => [`${from}>${to}`, n]));
+  live.rates = time < 0.2 ? { flows: [] } : {
+    ...Object.fromEntries(["done", "failed", "accepted"].map((kind) => [kind, grown(kind, first, event) / time])),
+    flows: event.flows.map(([from, to, n]) => ({
+      from,
+      to,
+      rate: Math.max(0, n - (before.get(`${from}>${to}`) ?? 0)) / time,
+    })),
   };
 }
 
 // The queue with the longest wait, and how long that is. What is paused waits on purpose.
-export const oldest = queues => Object.entries(queues).reduce(([name, most], [other, q]) => !q.paused && q.oldest > most ? [other, q.oldest] : [name, most], ["", 0]);
+export const oldest = (queues) =>
+  Object.entries(queues).reduce(
+    ([name, most], [other, q]) => !q.paused && q.oldest > most ? [other, q.oldest] : [name, most],
+    ["", 0],
+  );
 
 const history = new Map(), SECONDS = 600; // second -> numbers of all nodes together
 let recorded = 0;
 
 function record(event) {
-  const second = Math.floor(live.at / 1000), {done, failed} = live.rates;
+  const second = Math.floor(live.at / 1000), { done, failed } = live.rates;
   // A sample that is late by a second or two leaves no gap.
   for (let i = second - recorded < 5 ? recorded + 1 : second; i <= second; i++) {
-    history.set(i, {done, failed, oldest: oldest(event.queues)[1], running: sum(nodes(event), running)});
+    history.set(i, { done, failed, oldest: oldest(event.queues)[1], running: sum(nodes(event), running) });
     history.delete(i - SECONDS);
   }
   recorded = second;
 }
 
 // Fills what this page has not seen itself from the memory of a node.
-export function remember({from, nodes}) {
+export function remember({ from, nodes }) {
   const first = Math.round(Date.parse(from) / 1000), all = Object.values(nodes);
   for (const kind of ["done", "failed", "running", "oldest"]) {
     for (let i = 0; i < SECONDS; i++) {
-      const values = all.map(node => node[kind][i]).filter(v => !missing(v)), row = history.get(first + i) ?? {};
+      const values = all.map((node) => node[kind][i]).filter((v) => !missing(v)), row = history.get(first + i) ?? {};
       if (values.length) row[kind] ??= kind === "oldest" ? Math.max(...values) : sum(values);
       history.set(first + i, row);
     }
@@ -175,5 +221,5 @@ export function remember({from, nodes}) {
 // All nodes together for the last `length` seconds. Undefined: nothing is known.
 export function total(kind, length = SECONDS) {
   const first = Math.floor((live.at ?? now()) / 1000) - length + 1;
-  return Array.from({length}, (_, i) => history.get(first + i)?.[kind]);
+  return Array.from({ length }, (_, i) => history.get(first + i)?.[kind]);
 }

@@ -1,39 +1,106 @@
 // The workers: programs of users that ask the nodes for tasks.
 
-import {all, alone, col, dim, h, label, lasted, list, seconds, shell, to, whole} from "./kit.js";
+import { all, alone, col, dim, h, label, lasted, list, seconds, shell, to, whole } from "./kit.js";
 
-const lamps = {alive: "completed", stopping: "pending", silent: "failed"};
-const ill = w => w.state === "silent" || w.stuck > 0 || w.shared_name;
+const lamps = { alive: "completed", stopping: "pending", silent: "failed" };
+const ill = (w) => w.state === "silent" || w.stuck > 0 || w.shared_name;
 
-function heard({state, shared_name: shared, last_heard_age_seconds: silence}) {
-  const words = state === "silent" ? silence === null ? "silent" : `silent for ${seconds(Math.round(silence))}`
-    : shared ? "two have this name" : state === "stopping" ? "finishes" : "is there";
+function heard({ state, shared_name: shared, last_heard_age_seconds: silence }) {
+  const words = state === "silent"
+    ? silence === null ? "silent" : `silent for ${seconds(Math.round(silence))}`
+    : shared
+    ? "two have this name"
+    : state === "stopping"
+    ? "finishes"
+    : "is there";
   return h("span.state", h(`i.lamp.${shared ? "failed" : lamps[state]}`), words);
 }
 
-const runs = ({running, busy}) => [running.slice(0, 2).map((r, i) => [i > 0 && ", ", to(["tasks", r.task_id], r.task_type), " ", dim(lasted(r.since))]),
-  busy > Math.min(2, running.length) && dim(`, ${busy - Math.min(2, running.length)} more`)];
+const runs = (
+  { running, busy },
+) => [
+  running.slice(0, 2).map((r, i) => [i > 0 && ", ", to(["tasks", r.task_id], r.task_type), " ", dim(lasted(r.since))]),
+  busy > Math.min(2, running.length) && dim(`, ${busy - Math.min(2, running.length)} more`),
+];
 
-const states = {busy: w => w.busy > 0, idle: w => !w.busy && w.state === "alive", stuck: w => w.stuck > 0, silent: w => w.state === "silent"};
+const states = {
+  busy: (w) => w.busy > 0,
+  idle: (w) => !w.busy && w.state === "alive",
+  stuck: (w) => w.stuck > 0,
+  silent: (w) => w.state === "silent",
+};
 
-export default {name: "workers", title: "Workers", key: "o", open(main, route, app) {
-  let known = [];
-  async function read(ask, query) {
-    const {type, host, version, state} = Object.fromEntries(query);
-    known = (await all("workers", ask)).filter(w => (!type || w.task_types.includes(type)) && (!host || w.host === host) && (!version || w.app === version));
-    return known.filter(states[state] ?? Boolean).sort((a, b) => ill(b) - ill(a) || a.name.localeCompare(b.name));
-  }
-  return alone(main, "Workers", list(app, {
-    page: "workers", noun: "worker", source: whole(read, {words: w => [w.name, w.host, w.app, w.task_types]}),
-    fields: [["text", "Part of a name, host, version"], ["type", "Type", "type"]],
-    chips: () => [{title: "all", set: {state: null}, count: known.length}, ...Object.entries(states).map(([state, fits]) => ({title: state, set: {state}, count: known.filter(fits).length}))],
-    empty: () => [h("h2", "No worker has asked for tasks"), h("p", "Nodes run their own types. Programs of yours run the others:"), shell("python3 -m apus worker tasks")],
-    columns: [
-      col("first", "Worker", w => h("b", {title: w.pid && `process ${w.pid}`}, label(w.name)), null, w => w.name), col("", "State", heard),
-      col("less", "Host", w => w.host && to("workers", label(w.host), {host: w.host}), null, w => w.host),
-      col("", "Version", w => [w.app && to("workers", label(w.app), {version: w.app}), w.library && h("span.remark.less", w.library)], null, w => w.app),
-      col("says", "Types", w => w.task_types.map((type, i) => [i > 0 && ", ", to(["types", type], type)])),
-      col("num", "Slots", w => [`${w.busy} of ${w.slots ?? "–"} `, w.stuck > 0 && h("span.badge.bad", `${w.stuck} stuck`)], "runs", w => w.busy), col("says", "Runs", runs),
-    ],
-  }));
-}};
+export default {
+  name: "workers",
+  title: "Workers",
+  key: "o",
+  open(main, route, app) {
+    let known = [];
+    async function read(ask, query) {
+      const { type, host, version, state } = Object.fromEntries(query);
+      known = (await all("workers", ask)).filter((w) =>
+        (!type || w.task_types.includes(type)) && (!host || w.host === host) && (!version || w.app === version)
+      );
+      return known.filter(states[state] ?? Boolean).sort((a, b) => ill(b) - ill(a) || a.name.localeCompare(b.name));
+    }
+    return alone(
+      main,
+      "Workers",
+      list(app, {
+        page: "workers",
+        noun: "worker",
+        source: whole(read, { words: (w) => [w.name, w.host, w.app, w.task_types] }),
+        fields: [["text", "Part of a name, host, version"], ["type", "Type", "type"]],
+        chips: () => [
+          { title: "all", set: { state: null }, count: known.length },
+          ...Object.entries(states).map(([state, fits]) => ({
+            title: state,
+            set: { state },
+            count: known.filter(fits).length,
+          })),
+        ],
+        empty: () => [
+          h("h2", "No worker has asked for tasks"),
+          h("p", "Nodes run their own types. Programs of yours run the others:"),
+          shell("python3 -m apus worker tasks"),
+        ],
+        columns: [
+          col(
+            "first",
+            "Worker",
+            (w) => h("b", { title: w.pid && `process ${w.pid}` }, label(w.name)),
+            null,
+            (w) => w.name,
+          ),
+          col("", "State", heard),
+          col(
+            "less",
+            "Host",
+            (w) => w.host && to("workers", label(w.host), { host: w.host }),
+            null,
+            (w) => w.host,
+          ),
+          col(
+            "",
+            "Version",
+            (w) => [
+              w.app && to("workers", label(w.app), { version: w.app }),
+              w.library && h("span.remark.less", w.library),
+            ],
+            null,
+            (w) => w.app,
+          ),
+          col("says", "Types", (w) => w.task_types.map((type, i) => [i > 0 && ", ", to(["types", type], type)])),
+          col(
+            "num",
+            "Slots",
+            (w) => [`${w.busy} of ${w.slots ?? "–"} `, w.stuck > 0 && h("span.badge.bad", `${w.stuck} stuck`)],
+            "runs",
+            (w) => w.busy,
+          ),
+          col("says", "Runs", runs),
+        ],
+      }),
+    );
+  },
+};
