@@ -132,7 +132,7 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
 
 extension TaskSnapshot {
     /// Of a workflow that has not ended.
-    fileprivate func openStatus(_ steps: StepCounts?) -> String {
+    package func openStatus(_ steps: StepCounts?) -> String {
         if isCancelRequested { return "failing" }
         return spec.plan?.pausesOnFailure == true && steps?.isStuck == true ? "paused" : "running"
     }

@@ -35,6 +35,8 @@ final class FakeService: ClusterService {
         /// Instead of accepting.
         var refusal: SubmissionRefusal?
         var durability = AcceptedTask.Durability.replicated
+        var archiveQueries: [EndedQuery] = []
+        var trackedRetries: [[TaskID]] = []
         var queries: [TaskQuery] = []
         var page = TaskPage(tasks: [], next: nil, missing: [])
         var report = Samples.cluster
@@ -89,7 +91,12 @@ final class FakeService: ClusterService {
 
     func pulse() async -> ClusterPulse { update { $0.pulse } }
     func past(_ query: PastQuery) async -> PastReport { update { $0.past } }
-    func ended(_ query: EndedQuery) async -> EndedReport { update { $0.ended } }
+    func ended(_ query: EndedQuery) async -> EndedReport {
+        update { state in
+            state.archiveQueries.append(query)
+            return state.ended
+        }
+    }
     func history(seconds: Int) async -> ClusterHistory { update { $0.history } }
     func clientAddresses() async -> [Address] { update { $0.pulse.members.map(\.http) } }
 
@@ -284,6 +291,11 @@ final class FakeService: ClusterService {
             state.sweeps.append(sweep)
             return state.sweep
         }
+    }
+
+    func trackRetry(of ids: [TaskID]) async -> RetryID? {
+        update { $0.trackedRetries.append(ids) }
+        return RetryID(number: 0x5f3a, count: UInt32(ids.count))
     }
 
     func letterGroups(_ query: TaskQuery) async -> DeadLetterOverview {

@@ -176,6 +176,27 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         }
     }
 
+    @Test func everyOperationIsInADeclaredSection() async throws {
+        let document = try await document()
+        guard case .array(let tags)? = document["tags"] else { return #expect(Bool(false), "the document has no tags") }
+        let declared = Set(tags.compactMap { $0["name"] }.map { JSONValue.array([$0]) })
+        let used = try operations(document).map { $0.operation["tags"] ?? JSONValue.null }
+        #expect(Set(used) == declared)
+        // A route with an unknown prefix falls into this section.
+        let paths = Route.all.filter { $0.section == .documentation }.map(\.path)
+        #expect(paths.filter { $0.hasPrefix("/api/") }.isEmpty)
+    }
+
+    @Test func aDeprecatedRouteStaysListedUnderItsOperationID() async throws {
+        let paths = try await document()["paths"]
+        let old = try #require(paths?["/api/tasks/ended"]?["get"])
+        #expect(old["deprecated"] == JSONValue.bool(true))
+        #expect(old["operationId"] == JSONValue.string("listEndedTasks"))
+        let new = try #require(paths?["/api/archive"]?["get"])
+        #expect(new["deprecated"].map { _ in true } != true)
+        #expect(new["parameters"] == old["parameters"])
+    }
+
     @Test func problemsAreAsDescribed() async throws {
         let problem: JSONValue = Schemas.reference("Problem")
         for answer in [

@@ -29,7 +29,7 @@ import Testing
         #expect(try answer.problem().errors.map(\.pointer) == [pointer])
     }
 
-    @Test(arguments: ["/api/history?step=60", "/api/tasks/ended?limit=5"])
+    @Test(arguments: ["/api/history?step=60", "/api/tasks/ended?limit=5", "/api/archive?limit=5"])
     func aTokenWithPatternsNamesItsOwn(path: String) async throws {
         let api = GuardedRoutes()
         let body = #"{"scopes":["read"],"queues":["post"],"types":["ec*"]}"#

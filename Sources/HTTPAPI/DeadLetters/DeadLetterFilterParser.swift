@@ -3,7 +3,8 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Reads which dead letters are meant: those of `ids`; or `queue`, `task_type`, `age`, `error` and `group`, all of which have to fit.
+/// Reads which dead letters are meant: those of `ids`; or `queue`, `task_type`, `age`, `since`, `until`, `error` and
+/// `group`, all of which must match.
 /// No body, none of them, or `all`: all dead letters.
 struct DeadLetterFilterParser {
     enum Choice {
@@ -11,7 +12,7 @@ struct DeadLetterFilterParser {
         case fitting(DeadLetterChange)
     }
 
-    private static let filters = ["queue", "task_type", "age", "error", "group"]
+    private static let filters = ["queue", "task_type", "age", "since", "until", "error", "group"]
 
     static func parse(_ body: [UInt8], isPurge: Bool) throws(Problem) -> Choice {
         var sweep = DeadLetterChange(isPurge: isPurge)
@@ -60,6 +61,11 @@ struct DeadLetterFilterParser {
                     reader.report(
                         place, "must be an error group ID (8 hexadecimal digits), got \(quoted(text))")
                 }
+            case "since", "until":
+                // Null is rejected: an unset variable in a script must not widen a purge.
+                guard try reader.next(is: .string, place, "an RFC 3339 timestamp", orNull: false) else { break }
+                let time = try reader.timestamp(place)
+                if key == "since" { sweep.endedSince = time } else { sweep.endedBefore = time }
             case "age":
                 let age = try reader.seconds(place, upTo: Limits.horizonSeconds)
                 sweep.age = age.map { .milliseconds(Int64($0)) }
@@ -69,6 +75,9 @@ struct DeadLetterFilterParser {
                     reader.report(place, "must be at most \(Limits.errorFilterBytes) bytes")
                 }
             }
+        }
+        if let since = sweep.endedSince, let until = sweep.endedBefore, until <= since {
+            reader.report("/until", "must be later than since (\(since.rfc3339))")
         }
         let isFiltered = sweep != DeadLetterChange(isPurge: sweep.isPurge)
         if isAll, ids != nil || isFiltered { reader.report("/all", "cannot be combined with \"ids\" or a filter") }

@@ -56,17 +56,18 @@ extension Route {
             handler: { try await $0.purgeLetter($1) }),
     ]
 
-    private static let letterFilters: [Operation.Parameter] = [
-        .query("queue", ["type": "string"], "Only dead letters in this queue."),
-        .query("task_type", ["type": "string"], "Only dead letters of this task type."),
-        .query(
-            "age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(Limits.horizonSeconds))],
-            "Only dead letters that failed at least this many seconds ago."),
-        .query(
-            "error", ["type": "string"],
-            "Only dead letters with this error type, error message substring, or group message."),
-        .group, .text,
-    ]
+    fileprivate static let letterFilters: [Operation.Parameter] =
+        [
+            .query("queue", ["type": "string"], "Only dead letters in this queue."),
+            .query("task_type", ["type": "string"], "Only dead letters of this task type."),
+            .query(
+                "age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(Limits.horizonSeconds))],
+                "Only dead letters that failed at least this many seconds ago."),
+            .query(
+                "error", ["type": "string"],
+                "Only dead letters with this error type, error message substring, or group message."),
+            .group, .text,
+        ] + Operation.Parameter.timeRange(of: "dead letters that failed")
 
     private static func sweep(
         _ verb: String, id: String, _ summary: String,
@@ -86,7 +87,7 @@ extension Route {
 extension API {
     /// `GET /api/dead-letters`
     func letters(_ request: APIRequest) async throws -> Response {
-        let parameters = try request.query(["queue", "task_type", "age", "error", "group", "text", "limit", "cursor"])
+        let parameters = try request.query(Route.letterFilters.map(\.name) + ["limit", "cursor"])
         var query = try letterQuery(parameters)
         try readPage(parameters, into: &query)
         let page = await service.tasks(query)
@@ -95,7 +96,7 @@ extension API {
 
     /// `GET /api/dead-letters/groups`
     func letterGroups(_ request: APIRequest) async throws -> Response {
-        let query = try letterQuery(try request.query(["queue", "task_type", "age", "error", "group", "text"]))
+        let query = try letterQuery(try request.query(Route.letterFilters.map(\.name)))
         let document = DeadLetterGroupsDocument(await service.letterGroups(query))
         return json(document, reserving: 256 + 512 * document.groups.count)
     }
@@ -163,17 +164,20 @@ extension API {
             if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
         }
         var retried: Set<TaskID> = []
+        var changed: [TaskID] = []
         for id in ids {
             // Dropped: the client is told that it was skipped.
             switch others.contains(id) ? nil : try? await service.carryOut(wish, for: id) {
             case .done:
-                document.count += 1
+                changed.append(id)
                 if let workflow = workflows[id] { retried.insert(workflow) }
             case .refused(.full, _): document.left += 1
-            case .refused(.inWorkflow, _) where workflows[id].map(retried.contains) == true: document.count += 1
+            case .refused(.inWorkflow, _) where workflows[id].map(retried.contains) == true: changed.append(id)
             case .refused, nil: document.skipped?.append(id)
             }
         }
+        document.count = changed.count
+        if wish == .retry, !changed.isEmpty { document.id = await service.trackRetry(of: changed)?.description }
         return document
     }
 }
@@ -195,6 +199,8 @@ extension Schemas {
             "task_type": nullable(["type": "string", "minLength": 1]),
             "age": seconds(
                 "Only dead letters that failed at least this many seconds ago.", upTo: Limits.horizonSeconds),
+            "since": described(time, "Only dead letters that failed at or after this time."),
+            "until": described(time, "Only dead letters that failed before this time."),
             "group": described(errorGroup, "The ID of an error group from /api/errors."),
             "error": described(
                 nullable(string), "Only dead letters with this error type, error message substring, or group message."),

@@ -62,7 +62,6 @@ final class RequestMeter: Sendable {
                 "apus_http_rejections_total", .counter,
                 "HTTP requests rejected because of a missing, invalid, insufficient or rate-limited API token.",
                 rejections),
-            Metric("apus_http_refusals_total", .counter, "Deprecated alias of apus_http_rejections_total.", rejections),
         ]
     }
 }

@@ -8,32 +8,40 @@ import ApusWebServer
 
 extension Route {
     static let past: [Route] = [
-        Route(
-            method: .get, path: "/api/tasks/ended", scope: .read, patterns: .filter,
-            operation: Operation(
-                id: "listEndedTasks",
-                summary:
-                    "The register: tasks that have ended, also those that no ledger has any more. The newest end first.",
-                parameters: [
-                    .query(
-                        "text", ["type": "string", "maxLength": .integer(Int64(Limits.endedTextBytes))],
-                        "A part of type, queue, metadata, keys, worker, submitter or error, in either case; or the beginning of "
-                            + "the id of the task or its workflow."),
-                    .query(
-                        "status", ["type": "array", "items": Schemas.ends, "minItems": 1],
-                        "Only tasks in one of these, separated by commas."),
-                    .query("queue", ["type": "string"], "Only tasks of this queue."),
-                    .query("task_type", ["type": "string"], "Only tasks of this type."),
-                    .query(
-                        "metadata.KEY", ["type": "string"], "Only tasks with this value under KEY in their metadata."),
-                    Operation.Parameter.page(of: "Tasks")[0],
-                    .query(
-                        "cursor", ["type": "string", "pattern": "^[0-9]{1,14}_[0-9a-f-]{36}$"],
-                        "next_cursor of the page before."),
-                ],
-                answers: [.init(status: 200, description: "A page.", schema: "EndedTasks")], problems: [.invalidInput]),
-            handler: { try await $0.ended($1) })
+        archive(at: "/api/archive", id: "listArchive"),
+        archive(at: "/api/tasks/ended", id: "listEndedTasks", replacedBy: "/api/archive"),
     ]
+
+    private static func archive(at path: String, id: String, replacedBy successor: String? = nil) -> Route {
+        let filters: [Operation.Parameter] = [
+            .query(
+                "text", ["type": "string", "maxLength": .integer(Int64(Limits.endedTextBytes))],
+                "Only tasks whose type, queue, metadata, keys, worker, submitter or error contain this string "
+                    + "(case-insensitive), or whose task ID or workflow ID starts with it."),
+            .query(
+                "status", ["type": "array", "items": Schemas.ends, "minItems": 1],
+                "Only tasks with one of these comma-separated statuses."),
+            .query("queue", ["type": "string"], "Only tasks in this queue."),
+            .query("task_type", ["type": "string"], "Only tasks of this type."),
+            .query("metadata.KEY", ["type": "string"], "Only tasks whose metadata has this value for KEY."),
+        ]
+        let paging: [Operation.Parameter] = [
+            Operation.Parameter.page(of: "Tasks")[0],
+            .query(
+                "cursor", ["type": "string", "pattern": "^[0-9]{1,14}_[0-9a-f-]{36}$"],
+                "The `next_cursor` of the previous page."),
+        ]
+        return Route(
+            method: .get, path: path, scope: .read, patterns: .filter, replacedBy: successor,
+            operation: Operation(
+                id: id,
+                summary:
+                    "Search the archive of finished tasks, most recently finished first. It includes tasks whose results have expired.",
+                parameters: filters + Operation.Parameter.timeRange(of: "tasks that finished") + paging,
+                answers: [.init(status: 200, description: "A page of archived tasks.", schema: "EndedTasks")],
+                problems: [.invalidInput]),
+            handler: { try await $0.ended($1) })
+    }
 }
 
 extension Operation.Parameter {
@@ -101,10 +109,15 @@ extension API {
         return query
     }
 
-    /// `GET /api/tasks/ended`
+    /// `GET /api/archive`
     func ended(_ request: APIRequest) async throws -> Response {
         var parameters = try request.query(
-            ["text", "status", "queue", "task_type", "limit", "cursor"], andAnyAfter: Self.metadataPrefix)
+            ["text", "status", "queue", "task_type", "since", "until", "limit", "cursor"],
+            andAnyAfter: Self.metadataPrefix)
+        let range = try timeRange(parameters)
+        // `taskQuery` would read these as submission times.
+        parameters["since"] = nil
+        parameters["until"] = nil
         let (text, cursor) = (parameters.removeValue(forKey: "text"), parameters.removeValue(forKey: "cursor"))
         guard text?.utf8.count ?? 0 <= Limits.endedTextBytes else {
             throw Problem.invalid("?text", "must be at most \(Limits.endedTextBytes) bytes")
@@ -126,7 +139,17 @@ extension API {
             }
             query.before = key
         }
-        return json(EndedDocument(await service.ended(query)), reserving: 32 << 10)
+        if let until = range.until {
+            let end = EndedTask.Key(finishedAt: until)
+            query.before = min(query.before ?? end, end)
+        }
+        var report = await service.ended(query)
+        // The archive is sorted by finish time, so the range ends at the first task before `since`.
+        if let since = range.since {
+            report.page.tasks.removeAll { $0.key.finishedAt < since }
+            if let next = report.page.next, next.finishedAt < since { report.page.next = nil }
+        }
+        return json(EndedDocument(report), reserving: 32 << 10)
     }
 }
 

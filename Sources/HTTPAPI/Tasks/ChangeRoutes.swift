@@ -47,7 +47,11 @@ extension Route {
             method: .get, path: "/api/tasks/{id}/why", aliases: ["/tasks/{id}/why"], scope: .task, patterns: .task,
             operation: Operation(
                 id: "explainTask", summary: "Explain why a task is not running.", parameters: [.id],
-                answers: [.init(status: 200, description: "The reason, and what blocks the task.", schema: "Why")],
+                answers: [
+                    .init(
+                        status: 200, description: "The reason, and the tasks, signals or limits that block the task.",
+                        schema: "Why")
+                ],
                 problems: [.notFound, .invalidInput]),
             handler: { try await $0.why($1) }),
     ]

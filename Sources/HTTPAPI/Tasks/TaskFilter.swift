@@ -6,8 +6,8 @@ import ApusTaskLedger
 extension API {
     static let metadataPrefix = "metadata."
     static let taskFilters = [
-        "status", "queue", "task_type", "schedule", "created_after", "created_before", "text", "waiting", "workflow",
-        "group",
+        "status", "queue", "task_type", "schedule", "since", "until", "created_after", "created_before", "text",
+        "waiting", "workflow", "group",
     ]
 
     func taskQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
@@ -19,8 +19,8 @@ extension API {
             query.schedule = name
         }
         for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
-            guard let status = TaskStatus(name: name) else {
-                let names = TaskStatus.allCases.map(\.name).joined(separator: ", ")
+            guard let status = name == "running" ? TaskStatus.processing : TaskStatus(name: name) else {
+                let names = TaskStatus.filterNames(of: TaskStatus.allCases).joined(separator: ", ")
                 throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
             }
             query.statuses.insert(status)
@@ -85,15 +85,34 @@ extension API {
         }
     }
 
-    /// `created_after`: then or later; `created_before`: earlier.
+    /// The range of submission times.
     func readTimes(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
-        query.since = try time("created_after", parameters)
-        guard let end = try time("created_before", parameters) else { return }
-        if let since = query.since, end <= since {
-            throw Problem.invalid("?created_before", "must be later than created_after, \(since.rfc3339)")
+        func name(_ name: String, alias: String) throws(Problem) -> String {
+            guard parameters[alias] != nil else { return name }
+            guard parameters[name] == nil else {
+                throw Problem.invalid("?\(alias)", "is an alias of \(name); set only one of them")
+            }
+            return alias
         }
+        let range = try timeRange(
+            parameters, since: try name("since", alias: "created_after"),
+            until: try name("until", alias: "created_before"))
+        query.since = range.since
+        guard let end = range.until else { return }
         let first = TaskID(firstAt: end)
         query.before = min(query.before ?? first, first)
+    }
+
+    /// Reads a range that includes its start and excludes its end. Either bound can be absent.
+    func timeRange(
+        _ parameters: [String: String], since startName: String = "since", until endName: String = "until"
+    ) throws(Problem) -> (since: Timestamp?, until: Timestamp?) {
+        let start = try time(startName, parameters)
+        let end = try time(endName, parameters)
+        if let start, let end, end <= start {
+            throw Problem.invalid("?\(endName)", "must be later than \(startName) (\(start.rfc3339))")
+        }
+        return (start, end)
     }
 
     func time(_ name: String, _ parameters: [String: String]) throws(Problem) -> Timestamp? {
@@ -106,7 +125,7 @@ extension API {
         return time
     }
 
-    /// `queue`, `task_type`, `age`, `error`, `group` and `text`.
+    /// `queue`, `task_type`, `age`, `since`, `until`, `error`, `group` and `text`.
     func letterQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(
             statuses: [.failed], queue: try name("queue", parameters), taskType: try name("task_type", parameters))
@@ -116,6 +135,9 @@ extension API {
             }
             query.age = .milliseconds(Int64((seconds * 1000).rounded()))
         }
+        let range = try timeRange(parameters)
+        query.endedSince = range.since
+        query.endedBefore = range.until
         if let error = parameters["error"] {
             guard error.utf8.count <= Limits.errorFilterBytes else {
                 throw Problem.invalid("?error", "must be at most \(Limits.errorFilterBytes) bytes")
@@ -124,5 +146,29 @@ extension API {
         }
         try readSearch(parameters, into: &query)
         return query
+    }
+}
+
+extension TaskStatus {
+    /// The values that a `status` filter accepts for these statuses.
+    static func filterNames(of statuses: [TaskStatus]) -> [String] {
+        statuses.flatMap { $0 == .processing ? ["running", $0.name] : [$0.name] }
+    }
+}
+
+extension Operation.Parameter {
+    /// `since` and `until`. `subject` completes "Only ... at or after this time", as in "tasks that finished".
+    static func timeRange(of subject: String) -> [Self] {
+        [
+            .query("since", Schemas.time, "Only \(subject) at or after this time."),
+            .query("until", Schemas.time, "Only \(subject) before this time."),
+        ]
+    }
+
+    static func submissionTimeRange(of items: String) -> [Self] {
+        timeRange(of: "\(items) submitted") + [
+            .query("created_after", Schemas.time, "Alias of `since`."),
+            .query("created_before", Schemas.time, "Alias of `until`."),
+        ]
     }
 }

@@ -33,7 +33,8 @@ extension Route {
             method: .get, path: "/api/tasks", aliases: ["/tasks"], scope: .read, patterns: .filter,
             operation: Operation(
                 id: "listTasks", summary: "List tasks across the cluster, newest first, without payloads and results.",
-                parameters: taskFilters(among: TaskStatus.allCases) + [.ids] + Operation.Parameter.page(of: "Tasks"),
+                parameters: taskFilters(among: TaskStatus.allCases) + [.ids, .awaitingApproval]
+                    + Operation.Parameter.page(of: "Tasks"),
                 answers: [.init(status: 200, description: "A page of tasks.", schema: "TaskList")],
                 problems: [.invalidInput]),
             handler: { try await $0.list($1) }),
@@ -98,7 +99,8 @@ extension Route {
     private static func taskFilters(among statuses: [TaskStatus]) -> [Operation.Parameter] {
         [
             .query(
-                "status", ["type": "array", "items": Schemas.words(statuses.map(\.name)), "minItems": 1],
+                "status",
+                ["type": "array", "items": Schemas.words(TaskStatus.filterNames(of: statuses)), "minItems": 1],
                 "Only tasks with one of these comma-separated statuses. `running` is an alias of `processing`."),
             .query("queue", ["type": "string"], "Only tasks in this queue."),
             .query("task_type", ["type": "string"], "Only tasks of this type."),
@@ -107,9 +109,7 @@ extension Route {
             .query("in", Schemas.words(["payload"]), "Also search for `text` in payloads."),
             .query("waiting", Schemas.waitReason, "Only tasks that are waiting for this reason."),
             .query("workflow", Schemas.uuid, "Only tasks in this workflow."), .group,
-            .query("created_after", Schemas.time, "Only tasks that were submitted then or later."),
-            .query("created_before", Schemas.time, "Only tasks that were submitted earlier."),
-        ]
+        ] + Operation.Parameter.submissionTimeRange(of: "tasks")
     }
 }
 
@@ -120,6 +120,9 @@ extension Operation.Parameter {
     )
     static let group = query(
         "group", Schemas.errorGroup, "Only tasks whose last error belongs to this error group (see /api/errors).")
+    fileprivate static let awaitingApproval = query(
+        "awaiting_approval", ["type": "boolean", "const": true],
+        "Only apus.wait tasks that can be completed or failed now. Excludes signals and tasks blocked by dependencies.")
     fileprivate static let ids = query(
         "ids", ["type": "array", "items": Schemas.uuid, "minItems": 1, "maxItems": .integer(Int64(Limits.listedIDs))],
         "Only tasks with these comma-separated IDs. This is a direct lookup, so it is faster than a search.")
@@ -377,8 +380,10 @@ extension API {
     /// `GET /api/tasks`
     func list(_ request: APIRequest) async throws -> Response {
         let parameters = try request.query(
-            Self.taskFilters + ["in", "ids", "limit", "cursor"], andAnyAfter: Self.metadataPrefix)
-        let page = await service.tasks(try taskQuery(parameters))
+            Self.taskFilters + ["in", "ids", "awaiting_approval", "limit", "cursor"], andAnyAfter: Self.metadataPrefix)
+        let query = try taskQuery(parameters)
+        let onlyApprovals = try flag("awaiting_approval", parameters)
+        let page = onlyApprovals ? await tasksAwaitingApproval(query) : await service.tasks(query)
         return json(TaskListDocument(page), reserving: 256 + 1024 * page.tasks.count)
     }
 

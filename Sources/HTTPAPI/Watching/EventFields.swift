@@ -12,7 +12,12 @@ extension JSONObjectWriter<StreamEvent.Field> {
         put(.interval, interval.secondsValue)
         put(.resumed, isResumed)
         // Earlier versions refuse parameters that they do not know, so a page asks only for what is named here.
-        put(.can, ["max_age", "search", "waiting", "errors", "workflows", "past", "troubles"])
+        put(
+            .can,
+            [
+                "max_age", "search", "waiting", "errors", "workflows", "past", "troubles", "alerts", "archive",
+                "approvals", "paused_workflows", "time_range",
+            ])
         put(.members, pulse.members.map { MemberAddress(member: $0, scheme: scheme) })
     }
 

@@ -2,36 +2,68 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusWebServer
 
 /// A workflow's own record is `blocked` for as long as it runs.
 private let workflowStatuses: KeyValuePairs<String, TaskStatus> = [
-    "running": .blocked, "completed": .completed, "failed": .failed, "cancelled": .cancelled,
+    "running": .blocked, "paused": .blocked, "completed": .completed, "failed": .failed, "cancelled": .cancelled,
 ]
 
 extension Operation.Parameter {
-    static let workflowFilters: [Self] = [
-        .query(
-            "status", Schemas.array(Schemas.words(workflowStatuses.map(\.key))),
-            "Any of these. running: all that have not ended."),
-        .query(
-            "text", ["type": "string", "maxLength": .integer(Int64(Limits.errorFilterBytes))],
-            "A part of its name, id, error or idempotency key, in either case."),
-        .query("messages", Schemas.boolean, "true: only messages of topics; false: none of them. Without it, both."),
-        .query("created_after", Schemas.time, "Accepted then or later."),
-        .query("created_before", Schemas.time, "Accepted earlier."),
-    ]
+    static let workflowFilters: [Self] =
+        [
+            .query(
+                "status", Schemas.array(Schemas.words(workflowStatuses.map(\.key))),
+                "Only workflows with one of these comma-separated statuses. `running` matches every unfinished workflow."
+            ),
+            .query(
+                "text", ["type": "string", "maxLength": .integer(Int64(Limits.errorFilterBytes))],
+                "Only workflows whose name, ID, error or idempotency key contains this string (case-insensitive)."),
+            .query(
+                "messages", Schemas.boolean,
+                "If true, list only pub/sub messages. If false, exclude them. By default, list both."),
+        ] + submissionTimeRange(of: "workflows")
 }
 
 extension API {
-    /// It has no budget: a workflow that runs is found behind any number of newer tasks.
-    func workflowQuery(_ request: APIRequest) throws(Problem) -> TaskQuery {
+    /// `GET /api/workflows`
+    func workflows(_ request: APIRequest) async throws -> Response {
         let parameters = try request.query(Operation.Parameter.workflowFilters.map(\.name) + ["limit", "cursor"])
+        let query = try workflowQuery(parameters)
+        let statuses = parameters["status"]?.split(separator: ",") ?? []
+        let document: WorkflowListDocument
+        if statuses.contains("paused"), !statuses.contains("running") {
+            document = await pausedOrFinishedWorkflows(query)
+        } else {
+            let page = await service.tasks(query)
+            document = WorkflowListDocument(page, standings: await service.standings(of: page.tasks))
+        }
+        return json(document, reserving: 256 + 512 * document.workflows.count)
+    }
+
+    /// Being paused is not stored. It follows from the step counts, so owners cannot filter by it.
+    private func pausedOrFinishedWorkflows(_ query: TaskQuery) async -> WorkflowListDocument {
+        var standings: [TaskID: WorkflowStanding] = [:]  // Bound: the workflows that one request scans.
+        var silentOwners: [NodeName] = []
+        var found = await page(of: query) { roots in
+            let candidates = roots.filter { $0.status.isFinal || $0.spec.plan?.pausesOnFailure == true }
+            let reported = await service.standings(of: candidates)
+            standings.merge(reported) { $1 }
+            silentOwners += candidates.filter { !$0.status.isFinal && reported[$0.id] == nil }.compactMap(\.owner)
+            return candidates.filter { $0.status.isFinal || $0.openStatus(reported[$0.id]?.steps) == "paused" }
+        }
+        found.missing = Set(found.missing + silentOwners).sorted()
+        return WorkflowListDocument(found, standings: standings)
+    }
+
+    /// It has no budget: a workflow that runs is found behind any number of newer tasks.
+    private func workflowQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery()
         query.isOfWorkflows = true
         for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
             guard let status = workflowStatuses.first(where: { $0.key == name })?.value else {
                 let names = workflowStatuses.map(\.key).joined(separator: ", ")
-                throw Problem.invalid("?status", "must be some of \(names), got \(quoted(name))")
+                throw Problem.invalid("?status", "must be one or more of \(names), got \(quoted(name))")
             }
             query.statuses.insert(status)
         }

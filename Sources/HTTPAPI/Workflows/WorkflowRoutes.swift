@@ -254,13 +254,6 @@ extension API {
         return json(graph, reserving: 512 + 512 * graph.boxes.count)
     }
 
-    /// `GET /api/workflows`
-    func workflows(_ request: APIRequest) async throws -> Response {
-        let page = await service.tasks(try workflowQuery(request))
-        let standings = await service.standings(of: page.tasks)
-        return json(WorkflowListDocument(page, standings: standings), reserving: 256 + 512 * page.tasks.count)
-    }
-
     /// `DELETE /api/workflows/{id}`
     func cancelWorkflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
