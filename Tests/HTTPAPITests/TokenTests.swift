@@ -15,36 +15,111 @@ import Testing
     private let api = GuardedRoutes()
     private let root = GuardedRoutes.root
 
-    /// The table of the manual: for each route, the words of its first column.
-    private func documentedRoutes() throws -> [(route: String, takes: String)] {
-        let page = URL(filePath: #filePath).deletingLastPathComponent()
-            .appending(path: "../../Sources/Apus/Documentation.docc/Security.md").standardized
-        let text = try String(contentsOf: page, encoding: .utf8)
-        let table = try #require(text.split(separator: "\n\n").first { $0.hasPrefix("| takes | routes |") })
-        return table.split(separator: "\n").flatMap { line in
-            let cells = line.split(separator: "|")
-            return cells[1].matches(of: /`([A-Z]+ \/[^`]*)`/).map { (String($0.output.1), String(cells[0])) }
-        }
+    /// Every route, by the scopes that allow it. This repeats the route table on purpose, so that no permission changes by accident.
+    private static let routesByScopes: [String: [String]] = [
+        "none": [
+            "GET /", "GET /assets/{file}", "GET /docs", "GET /openapi.json", "GET /livez", "GET /readyz",
+        ],
+        "any": [
+            "GET /api/whoami"
+        ],
+        "submit": [
+            "POST /api/tasks", "POST /api/tasks/batch", "PATCH /api/tasks/{id}", "DELETE /api/tasks/{id}",
+            "POST /api/tasks/{id}/retry", "POST /api/workflows", "POST /api/workflows/{id}/tasks",
+            "DELETE /api/workflows/{id}", "POST /api/topics/{topic}", "POST /api/workflows/{id}/retry",
+            "POST /api/tasks/{id}/complete", "POST /api/tasks/{id}/fail", "POST /api/signals/{signal}",
+        ],
+        "submit work": [
+            "POST /api/files"
+        ],
+        "submit work read": [
+            "GET /api/files/{id}", "GET /api/tasks/{id}/parents", "GET /api/tasks/{id}", "GET /api/tasks/{id}/events",
+            "GET /api/tasks/{id}/why", "GET /api/workflows/{id}", "GET /api/workflows/{id}/graph",
+        ],
+        "work": [
+            "POST /api/leases", "POST /api/leases/outcomes", "POST /api/leases/{lease}/complete",
+            "POST /api/leases/{lease}/fail", "POST /api/leases/{lease}/wait", "POST /api/leases/{lease}/release",
+            "POST /api/leases/{lease}/extend", "POST /api/leases/{lease}/progress",
+        ],
+        "watch": [
+            "GET /health", "GET /metrics", "GET /api/cluster", "GET /api/cluster/recovery", "GET /api/cluster/key",
+            "GET /api/workers", "GET /api/scaling", "GET /api/queues", "GET /api/queues/{queue}", "GET /api/history",
+            "GET /api/events",
+        ],
+        "read": [
+            "GET /api/tasks", "GET /api/workflows", "GET /api/dead-letters", "GET /api/dead-letters/groups",
+            "GET /api/dead-letters/{id}", "GET /api/export", "GET /api/errors",
+            "GET /api/dead-letters/retries/{retry}", "GET /api/troubles", "GET /api/schedules",
+            "GET /api/schedules/{schedule}", "GET /api/subscriptions", "GET /api/subscriptions/{subscription}",
+            "GET /api/tasks/ended", "GET /api/task-types", "GET /api/apps", "GET /api/apps/{app}", "GET /api/alerts",
+            "GET /api/archive",
+        ],
+        "admin": [
+            "DELETE /api/tasks", "POST /api/dead-letters/retry", "POST /api/dead-letters/purge",
+            "POST /api/dead-letters/{id}/retry", "POST /api/dead-letters/{id}/purge", "PATCH /api/queues/{queue}",
+            "PATCH /api/task-types/{type}", "DELETE /api/task-types/{type}", "PUT /api/apps/{app}",
+            "DELETE /api/apps/{app}", "PUT /api/schedules/{schedule}", "DELETE /api/schedules/{schedule}",
+            "PUT /api/subscriptions/{subscription}", "DELETE /api/subscriptions/{subscription}",
+            "POST /api/cluster/drain", "POST /api/cluster/leave", "POST /api/cluster/recover",
+            "POST /api/nodes/{node}/drain", "POST /api/nodes/{node}/leave", "PUT /api/nodes/{node}/log-level",
+            "GET /api/tokens", "POST /api/tokens/{name}", "DELETE /api/tokens/{name}", "GET /api/access",
+            "POST /api/access/require", "POST /api/access/relax", "POST /api/import", "POST /api/cluster/key/require",
+            "POST /api/cluster/key/relax",
+        ],
+    ]
+
+    private func scopes(allowing route: some StringProtocol) throws -> [String] {
+        let row = Self.routesByScopes.first { $0.value.contains(String(route)) }
+        return try #require(row?.key, "\(route)").split(separator: " ").map { String($0) }
     }
 
-    @Test func everyRouteTakesWhatTheManualSays() async throws {
-        let documented = try documentedRoutes()
-        #expect(documented.map(\.route).sorted() == Route.all.map { "\($0.method) \($0.path)" }.sorted())
+    private func manual(_ page: String) throws -> String {
+        let file = URL(filePath: #filePath).deletingLastPathComponent()
+            .appending(path: "../../Sources/Apus/Documentation.docc/\(page)").standardized
+        return try String(contentsOf: file, encoding: .utf8)
+    }
+
+    @Test func theManualListsEveryScopeAndPublicRoute() throws {
+        let sections = try manual("Security.md").split(separator: "\n## ")
+        let section = try #require(sections.first { $0.hasPrefix("Scopes\n") })
+        let rows = section.matches(of: /(?m)^\| `(\w+)` \|.*\| `([A-Z]+ \/[^`]*)` \|$/)
+        #expect(rows.map { String($0.output.1) }.sorted() == TokenScopes.all.names.sorted())
+        for row in rows { #expect(try scopes(allowing: row.output.2) == [String(row.output.1)]) }
+
+        let paragraph = try #require(section.split(separator: "\n\n").first { $0.contains("need no token") })
+        let publicRoutes = paragraph.matches(of: /`([A-Z]+ \/[^`]*)`/).map { String($0.output.1) }
+        #expect(publicRoutes.sorted() == Self.routesByScopes["none"]?.sorted())
+    }
+
+    @Test func theManualListsEveryResourceAndAlert() throws {
+        let paragraphs = try manual("HTTP.md").split(separator: "\n\n")
+        let table = try #require(paragraphs.first { $0.hasPrefix("| Resource | Paths |") })
+        let documented = table.matches(of: /`\/api\/([^`]+)`/).map { String($0.output.1) }
+        let current = Route.all.filter { $0.replacedBy == nil && $0.path.hasPrefix("/api/") }
+        #expect(Set(documented) == Set(current.map { String($0.path.split(separator: "/")[1]) }))
+
+        let alerts = try manual("Troubleshooting.md").matches(of: /Alert `(\w+)`:/).map { String($0.output.1) }
+        #expect(alerts.sorted() == Trouble.Name.allCases.map(\.rawValue).sorted())
+    }
+
+    @Test func everyRouteRequiresItsScope() async throws {
+        let listed = Self.routesByScopes.values.joined().sorted()
+        #expect(listed == Route.all.map { "\($0.method) \($0.path)" }.sorted())
         let includes = [
             "submit": [], "work": [], "watch": [], "read": ["watch"], "admin": ["submit", "work", "watch", "read"],
         ]
         var tokens: [String: String] = [:]
         for scope in includes.keys { tokens[scope] = try await api.add(scope, scope) }
         for route in Route.all {
-            let takes = try #require(documented.first { $0.route == "\(route.method) \(route.path)" }).takes
+            let allowed = try scopes(allowing: "\(route.method) \(route.path)")
             for path in [route.path] + route.aliases {
                 let target = path.replacing(/\{\w+\}/, with: "x")
                 api.service.update { $0.settings?.requiresTokens = true }
                 let without = await api(route.method, target, as: nil).status
-                #expect((without == 401) == !takes.contains("nothing"), "\(route.method) \(path) without a token")
+                #expect((without == 401) == (allowed != ["none"]), "\(route.method) \(path) without a token")
                 for (scope, token) in tokens {
                     let held = [scope] + (includes[scope] ?? [])
-                    let isAllowed = !takes.contains("`") || held.contains { takes.contains("`\($0)`") }
+                    let isAllowed = (held + ["none", "any"]).contains { allowed.contains($0) }
                     let status = await api(route.method, target, as: token).status
                     #expect(
                         status != 401 && (status == 403) == !isAllowed, "\(route.method) \(path) as \(scope): \(status)"

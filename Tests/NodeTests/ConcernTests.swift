@@ -4,12 +4,13 @@ import Testing
 @testable import ApusNodeCore
 
 @Suite struct ConcernTests {
-    /// Whoever is woken by a kind finds there what it means, and what ends it.
+    /// An operator who is paged for a warning must be able to look up its kind.
     @Test func the_manual_has_every_kind() throws {
         let page = URL(fileURLWithPath: #filePath).deletingLastPathComponent().appendingPathComponent(
             "../../Sources/Apus/Documentation.docc/Troubleshooting.md")
-        let told = try String(contentsOf: page, encoding: .utf8).split(separator: "\n").filter { $0.hasPrefix("| `") }
-        let kinds = told.map { String($0.split(separator: "`")[1]) }
-        #expect(kinds == Concern.Kind.allCases.map(\.rawValue))
+        let sections = try String(contentsOf: page, encoding: .utf8).split(separator: "\n#")
+        let warnings = try #require(sections.first { $0.hasPrefix("## Warnings\n") })
+        let kinds = warnings.matches(of: /(?m)^- `(\w+)`:/).map { String($0.output.1) }
+        #expect(kinds.sorted() == Concern.Kind.allCases.map(\.rawValue).sorted())
     }
 }

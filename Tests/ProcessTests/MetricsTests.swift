@@ -11,21 +11,57 @@ extension ProcessTests {
         private static let hasPromtool = findExecutable("promtool") != nil
         private static let files = Manual.project.appending(path: "scripts/deploy/prometheus").path
 
-        /// A row of the table in the manual.
-        private struct Row: Equatable {
-            var kind: String
-            /// The names of labels, and of those with a fixed set of values these.
-            var words: Set<String>
-        }
-
-        private static func rows() throws -> [String: Row] {
-            let text = try Manual.text(of: "Sources/Apus/Documentation.docc/Monitoring.md")
-            var rows: [String: Row] = [:]
-            for match in text.matches(of: /(?m)^\| `(\w+)` \| (counter|gauge|histogram) \| ([^|]*)\|/) {
-                let words = match.output.3.matches(of: /`([^`]+)`/).map { String($0.output.1) }
-                rows[String(match.output.1)] = Row(kind: String(match.output.2), words: Set(words))
+        /// The metrics reference in the manual.
+        private struct Reference {
+            struct Entry: Equatable {
+                var kind: String
+                var labels: Set<String>
             }
-            return rows
+
+            private(set) var metrics: [String: Entry] = [:]
+            /// The values of each label that has a fixed set, keyed by `metric{label}`.
+            private(set) var labelValues: [String: Set<String>] = [:]
+            /// The current name of each renamed metric, keyed by its former name.
+            private(set) var renamed: [String: String] = [:]
+            private(set) var tables: Set<String> = []
+
+            init() throws {
+                let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Monitoring.md")
+                let reference = try #require(page.split(separator: "\n## Metrics reference\n").last)
+                for section in reference.split(separator: "\n### ").dropFirst() {
+                    // The part of each list item before its first colon, and the rest.
+                    let items = section.matches(of: /(?m)^- ([^:]+):(.*(?:\n  .*)*)/).map { ($0.output.1, $0.output.2) }
+                    if section.hasPrefix("Label values") {
+                        for (head, values) in items {
+                            let names = Self.code(in: head)
+                            for metric in names.dropFirst() {
+                                labelValues["\(metric){\(names[0])}"] = Set(Self.code(in: values))
+                            }
+                        }
+                    } else if section.hasPrefix("Internal tables") {
+                        tables = Set(Self.code(in: section)).subtracting(["status", "other"])
+                    } else if section.hasPrefix("Deprecated") {
+                        for row in section.matches(of: /(?m)^\| `(\w+)` \| `(\w+)` \|/) {
+                            renamed[String(row.output.2)] = String(row.output.1)
+                        }
+                    } else {
+                        for (head, _) in items { addMetrics(in: head) }
+                    }
+                }
+            }
+
+            private mutating func addMetrics(in head: Substring) {
+                for text in Self.code(in: head) {
+                    let words = text.split { "{,}".contains($0) }.map { String($0) }
+                    let plainKind = words[0].hasSuffix("_total") ? "counter" : "gauge"
+                    metrics[words[0]] = Entry(
+                        kind: head.contains("(histogram") ? "histogram" : plainKind, labels: Set(words.dropFirst()))
+                }
+            }
+
+            private static func code(in text: Substring) -> [String] {
+                text.matches(of: /`([^`]+)`/).map { String($0.output.1) }
+            }
         }
 
         private func run(promtool arguments: String, reading input: String? = nil) async throws -> (Int32, String) {
@@ -42,27 +78,43 @@ extension ProcessTests {
             return (code, try String(contentsOfFile: log, encoding: .utf8))
         }
 
-        @Test func theTableOfTheManualIsWhatANodeTells() async throws {
+        @Test func theManualListsExactlyTheMetricsOfANode() async throws {
             try await LocalCluster.run(.init(nodes: 1)) { cluster in
                 let scrape = try await Scrape(cluster.nodes[0])
-                let table = try Self.rows()
-                #expect(Set(table.keys) == Set(scrape.kinds.keys))
-                let open: Set<String> = ["queue", "task_type", "operation", "version", "table"]
-                for (name, row) in table {
+                let reference = try Reference()
+                #expect(Set(reference.metrics.keys).union(reference.renamed.keys) == Set(scrape.kinds.keys))
+                for (former, current) in reference.renamed {
+                    #expect(scrape.text.contains("# HELP \(former) Deprecated: use \(current)."), "\(former)")
+                }
+                #expect(reference.tables == Set(scrape.series.compactMap { $0.labels["table"] }))
+
+                let unlistedLabels: Set<String> = ["queue", "task_type", "operation", "version", "table"]
+                var labelValues: [String: Set<String>] = [:]
+                for (name, entry) in reference.metrics {
                     let series = scrape.series.filter {
                         $0.name.hasPrefix(name) && $0.name.dropFirst(name.count).isPart
                     }
                     let isOptional = name.hasPrefix("apus_certificate_") || name.hasPrefix("apus_backup_")
-                    #expect(series.isEmpty == isOptional, "\(name) is not there from the start")
+                    #expect(series.isEmpty == isOptional, "\(name) is not exported from startup")
+                    #expect(entry.kind == scrape.kinds[name], "\(name)")
                     if name.hasPrefix("apus_backup_") { continue }
-                    var words: Set<String> = []
-                    for (label, value) in series.flatMap(\.labels) where label != "le" {
-                        words.insert(label)
-                        if !open.contains(label) { words.insert(value) }
+                    let labels = series.flatMap(\.labels).filter { $0.key != "le" }
+                    #expect(entry.labels == Set(labels.map(\.key)), "\(name)")
+                    // ConcernTests compares the kinds of warnings with the troubleshooting page.
+                    for (label, value) in labels where !unlistedLabels.contains(label) && name != "apus_warnings" {
+                        labelValues["\(name){\(label)}", default: []].insert(value)
                     }
-                    #expect(row == Row(kind: scrape.kinds[name] ?? "", words: words), "\(name)")
                 }
+                #expect(reference.labelValues == labelValues)
             }
+        }
+
+        @Test func theManualListsExactlyThePrometheusAlerts() throws {
+            let rules = try String(contentsOfFile: Self.files + "/apus.rules.yml", encoding: .utf8)
+            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Monitoring.md")
+            let defined = rules.matches(of: /- alert: (\w+)/).map { String($0.output.1) }
+            let documented = page.matches(of: /(?m)^- \[?`(Apus\w+)`/).map { String($0.output.1) }
+            #expect(documented.sorted() == defined.sorted())
         }
 
         @Test(.enabled(if: hasPromtool, "there is no promtool: scripts/setup --all-tests installs it"))
@@ -86,7 +138,7 @@ extension ProcessTests {
             let text = try String(contentsOfFile: Self.files + "/" + file, encoding: .utf8)
             let names = text.matches(of: /\b(?:apus|process)_[a-z_]+/).map { String($0.output) }
             #expect(names.count > 10)
-            let table = try Self.rows()
+            let table = try Reference().metrics
             for name in Set(names) {
                 let base = ["_bucket", "_sum", "_count"].first { name.hasSuffix($0) }.map { name.dropLast($0.count) }
                 #expect(table[name] != nil || base.flatMap { table[String($0)] } != nil, "\(file) has \(name)")
