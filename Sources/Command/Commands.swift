@@ -26,5 +26,6 @@ package enum Commands {
 
 /// Checks settings as a node would at startup. Only the server knows their rules.
 package protocol NodeSettingsValidator: SendableMetatype {
-    static func validate(_ flags: [NodeSetting: String]) throws
+    /// - Parameter aliases: flags that were given under their former names.
+    static func validate(_ flags: [NodeSetting: String], aliases: [NodeSetting: String]) throws
 }

@@ -1,4 +1,8 @@
-/// The settings of a node, under the three names that each has: flag, environment variable, key in a file.
+package import ArgumentParser
+
+/// A node setting, which can be given as a flag, an environment variable or a key in the configuration file.
+///
+/// The raw value is the name under which the setting was first released. If `key` differs, both names are accepted.
 package enum NodeSetting: String, CaseIterable, Sendable {
     case name
     case http
@@ -39,10 +43,35 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     case logLevel = "log-level"
     case logFormat = "log-format"
 
-    /// The key in a file.
-    package var key: String { rawValue }
-    package var flag: String { "--" + rawValue }
-    package var environmentName: String { Self.environmentPrefix + rawValue.uppercased().replacing("-", with: "_") }
+    /// The documented name, as written in the configuration file.
+    package var key: String {
+        switch self {
+        case .registry: "redis"
+        case .open: "trusted-network"
+        case .copies: "replicas"
+        case .minCopies: "min-replicas"
+        case .onSplit: "on-partition"
+        case .callbackSecrets: "webhook-secrets"
+        case .keepFiles: "file-retention"
+        case .registerBytes: "archive-size"
+        default: rawValue
+        }
+    }
+
+    package var flag: String { "--" + key }
+    package var environmentName: String { Self.environmentName(for: key) }
+
+    /// The name that every release accepts. `up` uses it in its saved state and for the nodes that it starts.
+    package var releasedKey: String { rawValue }
+    package var releasedFlag: String { "--" + releasedKey }
+    package var releasedEnvironmentName: String { Self.environmentName(for: releasedKey) }
+
+    /// The help text of `releasedFlag`.
+    package var aliasHelp: ArgumentHelp { ArgumentHelp("Alias of \(flag).", valueName: "value") }
+
+    private static func environmentName(for key: String) -> String {
+        environmentPrefix + key.uppercased().replacing("-", with: "_")
+    }
 
     package static let environmentPrefix = "APUS_"
 
@@ -50,8 +79,19 @@ package enum NodeSetting: String, CaseIterable, Sendable {
     /// token of client commands, and the command name shown in hints.
     package static let otherEnvironmentNames: Set<String> = ["APUS_HOME", "APUS_URL", "APUS_TOKEN", "APUS_CALLED_AS"]
 
-    package init?(environmentName: String) {
-        guard let setting = Self.allCases.first(where: { $0.environmentName == environmentName }) else { return nil }
+    /// Finds a setting by either of its names.
+    package init?(key: String) {
+        guard let setting = Self.allCases.first(where: { [$0.key, $0.releasedKey].contains(key) }) else { return nil }
+        self = setting
+    }
+
+    /// Finds a setting by either of its environment variables.
+    package init?(environmentName name: String) {
+        guard
+            let setting = Self.allCases.first(where: {
+                [$0.environmentName, $0.releasedEnvironmentName].contains(name)
+            })
+        else { return nil }
         self = setting
     }
 }

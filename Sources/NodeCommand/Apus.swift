@@ -73,9 +73,11 @@ struct Apus: AsyncParsableCommand {
 }
 
 extension NodeSettings: NodeSettingsValidator {
-    static func validate(_ flags: [NodeSetting: String]) throws(SettingsError) {
+    static func validate(_ flags: [NodeSetting: String], aliases: [NodeSetting: String]) throws(SettingsError) {
         _ = try NodeSettings(
-            SettingSources(flags: flags, environment: ProcessInfo.processInfo.environment.filter { $0.key == "HOME" }),
+            SettingSources(
+                flags: flags, aliases: aliases,
+                environment: ProcessInfo.processInfo.environment.filter { $0.key == "HOME" }),
             processors: 1)
     }
 }

@@ -10,68 +10,100 @@ import Foundation
 struct JournalVerb: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "journal",
-        abstract: "Looks into the journal of a node that does not run, or sets a damaged one aside.",
+        abstract: "Inspect or repair the journal of a stopped node.",
         subcommands: [Inspect.self, Repair.self])
 
     struct Inspect: ParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Reads and checks every byte of a journal, and changes nothing.",
-            discussion: "Exit code: 0 if a start would go on with it, else 1.")
+            abstract: "Verify a journal without changing it.",
+            discussion: "Exits with 0 if the node can start and read every record, and with 1 otherwise.")
 
         @OptionGroup var target: JournalTarget
+
+        @Flag(help: "Print the result as JSON.")
+        var json = false
 
         func run() throws {
             let folder = try target.open()
             defer { folder.lock.release() }
             let inspection = try folder.inspect()
             let unreadable = folder.unreadable(inspection)
-            say(paragraph: inspection.text(unreadable: unreadable.map(\.text)).trimmed)
-            if inspection.refusal != nil || !unreadable.isEmpty { throw ExitCode(1) }
+            let document = JournalDocument(inspection, unreadable: unreadable, in: folder)
+            if json {
+                try say(encoding: document)
+            } else {
+                say(paragraph: inspection.text(unreadable: unreadable.map(\.text)).trimmed)
+            }
+            if !document.intact { throw ExitCode(1) }
         }
     }
 
     struct Repair: ParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Has a node go on without records that it cannot read, or without a damaged journal.",
+            abstract: "Skip unreadable records, or move a damaged journal aside.",
             discussion: """
-                Removes nothing. Without --yes it only says what it would do and what that means, and ends with exit code 1.
+                No files are deleted. Without --yes, this command only explains what it would do, and exits with 1.
                 """)
 
         @OptionGroup var target: JournalTarget
 
-        @Flag(help: "Does it.")
+        @Flag(help: "Perform the repair.")
         var yes = false
+
+        @Flag(help: "Print the result as JSON.")
+        var json = false
 
         func run() throws {
             let folder = try target.open()
             defer { folder.lock.release() }
             let inspection = try folder.inspect()
             let unreadable = folder.unreadable(inspection)
-            say(paragraph: inspection.text(unreadable: unreadable.map(\.text)))
+            let journal = JournalDocument(inspection, unreadable: unreadable, in: folder)
+            var result = RepairDocument(journal: journal)
+            show(inspection.text(unreadable: unreadable.map(\.text)))
             let void = try StoredNode.void(in: folder.volume)
-            if unreadable.contains(where: { $0.segment > 0 }), void.isEmpty { return try leaveOut(unreadable, folder) }
-            guard !inspection.segments.isEmpty || !void.isEmpty else { return say("There is nothing to set aside.") }
-            guard yes else {
-                say(paragraph: explanation(folder, isIntact: inspection.refusal == nil && unreadable.isEmpty))
-                throw ExitCode(1)
+            if unreadable.contains(where: { $0.segment > 0 }), void.isEmpty {
+                result.action = .skipRecords
+                try leaveOut(unreadable, folder)
+            } else if inspection.segments.isEmpty, void.isEmpty {
+                show("There is no journal to repair.")
+            } else {
+                result.action = .moveJournal
+                if yes {
+                    result.movedTo = try moveAside(folder, with: void)
+                } else {
+                    show(explanation(folder, isIntact: journal.intact))
+                }
             }
+            result.performed = yes && result.action != .nothing
+            if json { try say(encoding: result) }
+            if !yes, result.action != .nothing { throw ExitCode(1) }
+        }
+
+        private func show(_ text: String) { if !json { say(paragraph: text) } }
+
+        /// - Returns: the directory that now holds the journal.
+        private func moveAside(_ folder: JournalFolder, with otherFiles: [String]) throws -> String {
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
             // Else the file `node` stays: a node that has been a member and finds no journal draws a new store id by itself.
-            let aside = try folder.volume.moveJournalAside(others: void, at: now)
-            say("Moved \(aside.files.count) files into \(folder.path)/\(aside.folder).")
-            say("Start \(folder.owner.name) again: it comes back without copies, and its peers give it new ones.")
+            let aside = try folder.volume.moveJournalAside(others: otherFiles, at: now)
+            let path = "\(folder.path)/\(aside.folder)"
+            show("Moved \(counted(aside.files.count, "file")) to \(path).")
+            show(
+                "Start \(folder.owner.name) again. It will rejoin without tasks and receive new replicas from its peers."
+            )
+            return path
         }
 
         private func leaveOut(_ records: [StoredLedgers.Unreadable], _ folder: JournalFolder) throws {
-            let (name, count) = (folder.owner.name, records.count)
+            let (name, skipped) = (folder.owner.name, counted(records.count, "unreadable record"))
             guard yes else {
-                say(
-                    paragraph: """
-                        Repairing has \(name) go on without \(count == 1 ? "that record" : "these \(count) records"): what only they told is
-                        lost, and everything else is kept. The copies of other nodes count before those that are here. If one
-                        of them has the same ledger, do not repair: \(name) gets that copy by itself. Else say it again with --yes.
-                        """)
-                throw ExitCode(1)
+                return show(
+                    """
+                    The repair makes \(name) skip \(skipped). Only the skipped changes are lost, and replicas on
+                    other nodes take precedence over the repaired data. If another node has a replica of the same ledger, do not
+                    repair: \(name) will fetch that replica automatically. Otherwise, run this command again with --yes.
+                    """)
             }
             // Behind a record there may be the next one of the same ledger.
             var rest = records
@@ -79,25 +111,20 @@ struct JournalVerb: ParsableCommand {
                 try StoredNode.leaveOut(rest, of: folder.volume, seed: .random(in: .min ... .max))
                 rest = try StoredNode.unreadable(in: folder.volume, owner: folder.owner)
             }
-            say("Start \(name) again: it goes on without \(count == 1 ? "that record" : "these records").")
+            show("Start \(name) again. It will skip the unreadable \(records.count == 1 ? "record" : "records").")
         }
 
         private func explanation(_ folder: JournalFolder, isIntact: Bool) -> String {
             let name = folder.owner.name
             let intact =
-                isIntact
-                ? """
-                A start would go on with this journal: as far as its checksums tell, nothing is wrong with it. Set it aside
-                only if \(name) refuses to start with it all the same.
-
-                """ : ""
+                isIntact ? "The journal's checksums are valid. Repair it only if \(name) still fails to start.\n" : ""
             return intact + """
-                Repairing moves it into \(folder.path)/damaged-TIME and removes nothing. Then
-                - \(name) starts as if its disk were new: it keeps its name and its vote, and holds no copy of any task;
-                - its peers give it copies again, by themselves;
-                - tasks of which no other node has a copy are lost, and `apus status` says so. That is the case where
-                  there was no second node when they were taken, or the disk of the other one is lost, too.
-                So let the other nodes run, wait until `apus status` shows them alive, and say it again with --yes.
+                The repair moves the journal to \(folder.path)/damaged-TIME without deleting anything. Afterward:
+                  - \(name) starts as if it had a new disk. It keeps its name and its vote, but has no tasks.
+                  - Its peers replicate tasks to it again automatically.
+                  - Tasks without a replica on another node are lost, and `apus status` reports the loss. This happens if
+                    they were submitted while there was only one node, or if the other replica's disk is also lost.
+                Start the other nodes, wait until `apus status` shows them alive, then run this command again with --yes.
                 """
         }
     }
@@ -106,7 +133,7 @@ struct JournalVerb: ParsableCommand {
 /// Whose journal: a data folder, or the number of a local node.
 struct JournalTarget: ParsableArguments {
     @Argument(
-        help: ArgumentHelp("The data folder of a node, or the number of a local one: 2 for node-2.", valueName: "node"))
+        help: ArgumentHelp("A node's data directory, or the number of a local node: 2 for node-2.", valueName: "node"))
     var node: String
 
     /// Takes the folder, so that no node starts on it meanwhile.
@@ -134,13 +161,13 @@ struct JournalFolder {
         do {
             // Before the lock, which leaves a file behind: a mistyped folder is left as it is.
             guard let owner = try StoredNode.owner(of: volume) else {
-                throw CommandFailure("\(path) is not the data folder of a node: there is no file `node` in it")
+                throw CommandFailure("\(path) is not the data directory of a node: it has no file named `node`")
             }
             self.owner = owner
             lock = try DirectoryLock(path)
         } catch let conflict as DirectoryLock.Conflict {
             let process = conflict.holder.map { "process \($0)" } ?? "another process"
-            throw CommandFailure("\(path) is in use by \(process): stop that node first")
+            throw CommandFailure("\(path) is in use by \(process); stop that node first")
         } catch let error as SystemError {
             throw CommandFailure(error.description)
         } catch let error as StoredNodeError {
@@ -162,13 +189,58 @@ struct JournalFolder {
         do throws(SystemError) {
             return try JournalInspection(volume, expected: owner)
         } catch {
-            throw CommandFailure("the journal in \(path) cannot be read: \(error)")
+            throw CommandFailure("cannot read the journal in \(path): \(error)")
         }
     }
 }
 
 extension StoredLedgers.Unreadable {
     fileprivate var text: String {
-        segment == 0 ? "A start refuses it: \(description)" : "A start closes ledger \(ledger): \(description)"
+        segment == 0
+            ? "The node cannot start with this journal: \(description)"
+            : "The node will start, but cannot load ledger \(ledger): \(description)"
     }
+}
+
+/// The output of `journal inspect --json`.
+struct JournalDocument: Encodable {
+    struct Segment: Encodable {
+        var file: String
+        var bytes: Int
+        var intactBytes: Int
+        var records: Int
+        var damage: String?
+    }
+
+    var node: String
+    var directory: String
+    /// Whether the node can start and read every record.
+    var intact: Bool
+    var problems: [String]
+    var segments: [Segment]
+
+    init(_ inspection: JournalInspection, unreadable: [StoredLedgers.Unreadable], in folder: JournalFolder) {
+        node = "\(folder.owner.name)"
+        directory = folder.path
+        problems = (inspection.refusal.map { ["\($0)"] } ?? []) + unreadable.map(\.text)
+        intact = problems.isEmpty
+        segments = inspection.segments.map {
+            Segment(file: $0.file, bytes: $0.bytes, intactBytes: $0.intactBytes, records: $0.records, damage: $0.flaw)
+        }
+    }
+}
+
+/// The output of `journal repair --json`.
+struct RepairDocument: Encodable {
+    enum Action: String, Encodable {
+        case nothing = "none"
+        case skipRecords = "skip_records"
+        case moveJournal = "move_journal"
+    }
+
+    /// The state before the repair.
+    var journal: JournalDocument
+    var action = Action.nothing
+    var performed = false
+    var movedTo: String?
 }

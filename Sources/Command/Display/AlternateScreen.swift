@@ -14,7 +14,7 @@ enum AlternateScreen {
 
     static func open() throws {
         guard tcgetattr(STDIN_FILENO, &settings) == 0 else {
-            throw CommandFailure("the standard input is no terminal; `--once` prints one table")
+            throw CommandFailure("standard input is not a terminal; use --once to print a single table")
         }
         for number in ending {
             signal(number) { number in

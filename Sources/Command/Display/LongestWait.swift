@@ -21,6 +21,6 @@ struct LongestWait: Equatable {
         isPaused = active.isEmpty
     }
 
-    /// `1.8 s in mail`
-    var text: String { "\(span(seconds)) in \(clipped(queue, 24))\(isPaused ? ", which is paused" : "")" }
+    /// `1.8s in queue mail`
+    var text: String { "\(span(seconds)) in queue \(clipped(queue, 24))\(isPaused ? " (paused)" : "")" }
 }

@@ -36,12 +36,9 @@ struct Rescue: Equatable {
 
     func text(at now: Date) -> String {
         let ago = age(now.timeIntervalSince1970 - Double(at.milliseconds) / 1000)
-        let tasks = recovered == 1 ? "1 task" : "\(compact(recovered)) tasks"
-        let outcome =
-            recovered == 0
-            ? "it had no open task"
-            : (pause.map { "work went on after \(span($0)), " } ?? "")
-                + "\(tasks) taken over by \(heirs.joined(separator: ", "))"
-        return "\(node) was lost \(ago) ago: \(outcome)"
+        guard recovered > 0 else { return "\(node) failed \(ago) ago with no unfinished tasks" }
+        let resumed = pause.map { ", work resumed after \(span($0))" } ?? ""
+        return
+            "\(node) failed \(ago) ago: \(counted(recovered, "task")) moved to \(heirs.joined(separator: " and "))\(resumed)"
     }
 }

@@ -8,7 +8,8 @@ extension Table {
     init(_ workers: [WorkerDocument], at now: Double) {
         self.init(columns: [
             .init(title: "worker"), .init(title: "host", rank: 3), .init(title: "version", rank: 4),
-            .init(title: "types", rank: 2), .init(title: "slots"), .init(title: "runs", rank: 1), .init(title: "heard"),
+            .init(title: "types", rank: 2), .init(title: "busy"), .init(title: "running", rank: 1),
+            .init(title: "last seen"),
         ])
         rows = workers.map { worker in
             let version = [worker.library, worker.app].compactMap(\.self).joined(separator: ", ")
@@ -43,15 +44,15 @@ extension WorkerDocument {
     }
 
     fileprivate var slotsCell: Table.Cell {
-        let text = "\(busy) of \(slots.map { "\($0)" } ?? "?")"
-        return stuck > 0 ? Table.Cell("\(text), \(stuck) hang", .red) : Table.Cell(text)
+        let text = "\(busy)/\(slots.map { "\($0)" } ?? "?")"
+        return stuck > 0 ? Table.Cell("\(text), \(stuck) stuck", .red) : Table.Cell(text)
     }
 
     fileprivate var heardCell: Table.Cell {
         guard state != "silent" else {
-            return Table.Cell(silence.map { "silent for \(age($0))" } ?? "silent", .yellow)
+            return Table.Cell(silence.map { "\(age($0)) ago (unresponsive)" } ?? "unresponsive", .yellow)
         }
-        if isShared { return Table.Cell("twice: see status", .red) }
+        if isShared { return Table.Cell("duplicate name", .red) }
         if state == "stopping" { return Table.Cell("stopping") }
         return Table.Cell(silence.map { $0 < 1 ? "now" : "\(age($0)) ago" } ?? "-")
     }

@@ -71,7 +71,7 @@ struct DrillRecord: Sendable {
         for line in text.split(separator: "\n") {
             let words = line.split(separator: " ")
             guard words.count == 3, let id = TaskID(String(words[0])) else {
-                throw CommandFailure("the record of runs has a broken line: `\(clipped(String(line), 100))`")
+                throw CommandFailure("invalid line in the drill's execution log: `\(clipped(String(line), 100))`")
             }
             runs[id, default: []].append(String(words[2]))
         }

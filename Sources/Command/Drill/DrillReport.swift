@@ -16,10 +16,10 @@ struct DrillReport: Sendable {
 
         var text: String {
             switch self {
-            case .interrupted: "cut off by a kill or a pause, as the cluster knows"
-            case .fault: "begun at a node that was killed or paused before that was on record"
-            case .retried: "retried after a failure"
-            case .unexplained: "no fault explains it: a slow node was taken for a dead one"
+            case .interrupted: "interrupted by a kill or pause"
+            case .fault: "started on a node that was killed or paused before the start was replicated"
+            case .retried: "retried after a failed attempt"
+            case .unexplained: "not caused by the drill; a slow node was probably declared dead"
             }
         }
     }
@@ -112,56 +112,102 @@ struct DrillReport: Sendable {
     }
 
     private var verdict: String {
-        func some(_ count: Int) -> String { count == 0 ? "none" : "\(count)" }
+        let counts = "\(completed) of \(counted(accepted, "task")) completed, \(lost.count) lost"
+        let exits = ended.isEmpty ? "" : "; a node exited unexpectedly"
         return
-            "\(exitCode == 0 ? "passed" : "failed"): \(completed) of \(accepted) completed, \(some(lost.count)) lost, "
-            + "\(some(recordedTwice.count)) with two outcomes" + (ended.isEmpty ? "" : "; a node has ended by itself")
+            "\(exitCode == 0 ? "PASSED" : "FAILED"): \(counts), \(recordedTwice.count) with conflicting results\(exits)"
     }
 
     /// The takeover and the backlog apart: the first is the cluster's doing, the second that of its load.
     private var times: [String] {
-        func after(_ times: [Duration]) -> String? {
-            times.last.map { "after \(shown(times[times.count / 2], digits: 2)), at worst \(shown($0, digits: 2))" }
+        func summary(_ times: [Duration]) -> String? {
+            times.last.map { "p50 \(shown(times[times.count / 2], digits: 2)), max \(shown($0, digits: 2))" }
         }
-        guard let takeover = after(recoveries) else {
-            return ["when the work of a killed node went on was not measured"]
-        }
-        let backlog = after(backlogs).map { "its oldest task began \($0): what has waited longer comes first" }
-        return ["work of a killed node went on \(takeover) (\(recoveries.count) of \(kills) kills)"]
+        guard let failover = summary(recoveries) else { return ["Failover time: not measured"] }
+        let backlog = summary(backlogs).map { "Including the wait behind older tasks: \($0)" }
+        return ["Failover time: \(failover) (measured for \(recoveries.count) of \(counted(kills, "kill")))"]
             + [backlog].compactMap(\.self)
     }
 
     private func table(_ terminal: Terminal) -> [String] {
         func line(_ title: String, _ count: Int, _ remark: String = "", isBad: Bool = false) -> String {
             let value = String(count)
-            let fill = String(repeating: " ", count: max(1, 24 - title.count - value.count))
+            let fill = String(repeating: " ", count: max(1, 28 - title.count - value.count))
             return title + fill + terminal.paint(value, isBad ? .red : nil) + (remark.isEmpty ? "" : "   " + remark)
         }
         var notTaken: [String] = []
-        if refused > 0 { notTaken.append("\(refused) refused") }
-        if unreached > 0 { notTaken.append("\(unreached) found nobody there") }
-        if unanswered > 0 { notTaken.append("\(unanswered) without an answer") }
+        if refused > 0 { notTaken.append("\(refused) rejected") }
+        if unreached > 0 { notTaken.append("\(unreached) failed to connect") }
+        if unanswered > 0 { notTaken.append("\(unanswered) without a response") }
         let others = otherwise.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")
+        let duplicates = discarded == 0 ? "" : "(\(counted(discarded, "duplicate result")) discarded)"
         var lines = [
-            line("kills", kills), line("pauses", pauses),
-            line("accepted", accepted, notTaken.isEmpty ? "" : "and " + notTaken.joined(separator: ", ")),
-            line("completed", completed, others),
-            line("lost", lost.count, Self.sample(lost), isBad: !lost.isEmpty),
+            line("Kills", kills), line("Pauses", pauses),
             line(
-                "recorded twice", recordedTwice.count,
-                recordedTwice.isEmpty ? "\(discarded) later outcomes discarded" : Self.sample(recordedTwice),
-                isBad: !recordedTwice.isEmpty),
-            line("run twice", runTwice.values.reduce(0, +)),
+                "Accepted", accepted, notTaken.isEmpty ? "" : "(other submissions: \(notTaken.joined(separator: ", ")))"
+            ),
+            line("Completed", completed, others.isEmpty ? "" : "(other tasks: \(others))"),
+            line("Lost", lost.count, Self.sample(lost), isBad: !lost.isEmpty),
+            line(
+                "Conflicting results", recordedTwice.count,
+                recordedTwice.isEmpty ? duplicates : Self.sample(recordedTwice), isBad: !recordedTwice.isEmpty),
+            line("Ran more than once", runTwice.values.reduce(0, +)),
         ]
         let order: [Cause] = [.interrupted, .fault, .retried, .unexplained]
-        for cause in order { if let count = runTwice[cause] { lines.append("  \(count): \(cause.text)") } }
+        for cause in order { if let count = runTwice[cause] { lines.append("  \(count) \(cause.text)") } }
         if !ended.isEmpty {
-            lines.append(terminal.paint("ended by themselves, see their logs: \(ended.joined(separator: ", "))", .red))
+            lines.append(terminal.paint("Exited unexpectedly (see the logs): \(ended.joined(separator: ", "))", .red))
         }
         return lines
     }
 
     private static func sample(_ ids: [TaskID]) -> String {
         ids.prefix(3).map(\.description).joined(separator: ", ") + (ids.count > 3 ? ", ..." : "")
+    }
+}
+
+/// The output of `drill --json`.
+struct DrillDocument: Encodable {
+    var passed: Bool
+    var seed: UInt64
+    var kills: Int
+    var pauses: Int
+    var accepted: Int
+    var completed: Int
+    /// Tasks that finished without completing, by status.
+    var otherStatuses: [String: Int]
+    var lost: [String]
+    var conflictingResults: [String]
+    var discardedResults: Int
+    /// Tasks that ran more than once, by cause.
+    var ranMoreThanOnce: [String: Int]
+    var failedSubmissions: [String: Int]
+    var unexpectedExits: [String]
+    /// One value for each measured kill, ascending.
+    var failoverSeconds: [Double]
+    var backlogSeconds: [Double]
+
+    init(_ report: DrillReport, seed: UInt64) {
+        passed = report.exitCode == 0
+        self.seed = seed
+        kills = report.kills
+        pauses = report.pauses
+        accepted = report.accepted
+        completed = report.completed
+        otherStatuses = report.otherwise
+        lost = report.lost.map(\.description)
+        conflictingResults = report.recordedTwice.map(\.description)
+        discardedResults = report.discarded
+        let causes = report.runTwice
+        ranMoreThanOnce = [
+            "interrupted": causes[.interrupted, default: 0], "start_not_replicated": causes[.fault, default: 0],
+            "retried": causes[.retried, default: 0], "unexplained": causes[.unexplained, default: 0],
+        ]
+        failedSubmissions = [
+            "rejected": report.refused, "connection_failed": report.unreached, "no_response": report.unanswered,
+        ]
+        unexpectedExits = report.ended
+        failoverSeconds = report.recoveries.map { $0 / .seconds(1) }
+        backlogSeconds = report.backlogs.map { $0 / .seconds(1) }
     }
 }

@@ -114,7 +114,7 @@ actor DrillRun {
             case .ended:
                 record.ended.append(node.name)
                 await tell(
-                    "          \(node.name) has ended by itself; its log ends with\n" + lastLines(of: log(node), 5))
+                    "          \(node.name) exited unexpectedly; last log lines:\n" + lastLines(of: log(node), 5))
                 _ = try await faults.start(node.index)
             }
         }
@@ -266,7 +266,7 @@ actor DrillRun {
         }
         _ = try await faults.start(node.index)
         record.faults[place].until = .now
-        await tell("\(shown(ContinuousClock.now - begin).leftPadded(8))  started \(node.name) again")
+        await tell("\(shown(ContinuousClock.now - begin).leftPadded(8))  restarted \(node.name)")
     }
 
     private func takeover(

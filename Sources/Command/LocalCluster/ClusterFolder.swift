@@ -50,14 +50,15 @@ package struct ClusterFolder: Sendable {
             let state = try Self.decoder.decode(ClusterState.self, from: Data(contentsOf: URL(filePath: stateFile)))
             guard state.version == ClusterState.currentVersion else {
                 throw CommandFailure(
-                    "\(stateFile) was written by another version (\(state.version), expected "
-                        + "\(ClusterState.currentVersion)): stop its processes with that version, then remove the folder"
+                    "\(stateFile) was written by another version of Apus (format \(state.version), expected "
+                        + "\(ClusterState.currentVersion)); stop the cluster with that version, then delete the directory"
                 )
             }
             return state
         } catch let error as DecodingError {
             throw CommandFailure(
-                "\(stateFile) cannot be understood (\(error)): stop its processes by hand and remove it")
+                "cannot parse \(stateFile) (\(error)); stop the processes of the cluster manually, then delete the file"
+            )
         }
     }
 
@@ -75,7 +76,7 @@ package struct ClusterFolder: Sendable {
         let descriptor = open(secretsFile, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else {
             if errno == EEXIST { return false }
-            throw CommandFailure("cannot make \(secretsFile): \(String(cString: strerror(errno)))")
+            throw CommandFailure("cannot create \(secretsFile): \(String(cString: strerror(errno)))")
         }
         let file = FileHandle(fileDescriptor: descriptor, closeOnDealloc: true)
         try file.write(contentsOf: Data((WebhookSecrets.random() + "\n").utf8))
@@ -85,15 +86,15 @@ package struct ClusterFolder: Sendable {
     /// The state, for a verb that needs a cluster.
     func require() throws -> ClusterState {
         guard let state = try load(), !state.nodes.isEmpty else {
-            throw CommandFailure("no cluster was started here (\(path)): `\(calledAs) up 3` starts one", code: 2)
+            throw CommandFailure("no local cluster in \(path); start one with `\(calledAs) up 3`", code: 2)
         }
         return state
     }
 
     func require(_ index: Int, in state: ClusterState) throws -> ClusterState.Node {
         if let node = state.node(index) { return node }
-        let known = state.nodes.map { String($0.index) }.joined(separator: ", ")
-        throw CommandFailure("there is no node \(index); there are: \(known)")
+        let known = state.nodes.map(\.name).joined(separator: ", ")
+        throw CommandFailure("node-\(index) does not exist; the local cluster has \(known)")
     }
 
     package func dataDirectory(ofNode index: Int) throws -> String { data(try require(index, in: require())) }
@@ -110,7 +111,8 @@ package struct ClusterFolder: Sendable {
             flock(descriptor, LOCK_EX | LOCK_NB) == 0
         }
         guard locked else {
-            throw CommandFailure("another verb has been working on \(path) for a minute: wait for it to end")
+            throw CommandFailure(
+                "another command has held the lock on \(path) for a minute; try again when it has finished")
         }
         return try await body()
     }

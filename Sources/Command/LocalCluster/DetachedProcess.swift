@@ -49,7 +49,7 @@ func launchDetached(
     try check(code)
     // It is a child of ours, so even one that has ended at once is still in the table, as a zombie.
     guard let identity = ProcessIdentity(pid: pid) else {
-        throw LaunchError(executable: executable, reason: "/proc/\(pid) cannot be read")
+        throw LaunchError(executable: executable, reason: "cannot read /proc/\(pid)")
     }
     return identity
 }

@@ -11,7 +11,7 @@ struct LocalFaults {
             guard let process = node.process, process.signal(SIGKILL) else { throw Self.notRunning(node) }
             let at = Date.now
             guard try await process.awaitEnd(for: .seconds(5)) else {
-                throw CommandFailure("\(node.name) (process \(process.pid)) is still there 5 s after SIGKILL")
+                throw CommandFailure("\(node.name) (PID \(process.pid)) is still running 5s after SIGKILL")
             }
             node.lastAction = ClusterState.Action(kind: .killed, at: at)
             return (node, at)
@@ -21,7 +21,7 @@ struct LocalFaults {
     /// SIGSTOP.
     func pause(_ index: Int) async throws -> ClusterState.Node {
         try await change(index) { node in
-            if case .paused = node.condition { throw CommandFailure("\(node.name) is paused already") }
+            if case .paused = node.condition { throw CommandFailure("\(node.name) is already paused") }
             guard let process = node.process, process.signal(SIGSTOP) else { throw Self.notRunning(node) }
             node.lastAction = ClusterState.Action(kind: .paused, at: .now)
             return node
@@ -44,7 +44,7 @@ struct LocalFaults {
         try await home.exclusively {
             var state = try home.require()
             var node = try home.require(index, in: state)
-            guard node.process?.isAlive != true else { throw CommandFailure("\(node.name) is running") }
+            guard node.process?.isAlive != true else { throw CommandFailure("\(node.name) is already running") }
             let nodes = try LocalNodes(home: home)
             try nodes.mendPorts(of: &node, in: state, ports: .standard)
             try nodes.start(&node, in: state)

@@ -17,7 +17,7 @@ struct LocalNodes {
         let http = try ports.httpPort(index: index, taken: taken)
         let wished = 9000 + UInt16(clamping: index - 1)
         guard let peer = Ports.firstFree(from: wished, udp: true, except: taken.union([http])) else {
-            throw CommandFailure("there is no free port for node-\(index) from \(wished) up")
+            throw CommandFailure("no free peer port for node-\(index) at or above \(wished)")
         }
         return ClusterState.Node(index: index, httpPort: http, peerPort: peer)
     }
@@ -49,7 +49,9 @@ struct LocalNodes {
         try home.create(home.workFolder)
         var environment = ProcessInfo.processInfo.environment
         if let redis = state.redis, let password = try home.redisPassword(of: state) {
-            environment[NodeSetting.registry.environmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
+            // An inherited value under the other name would conflict with this one.
+            environment[NodeSetting.registry.environmentName] = nil
+            environment[NodeSetting.registry.releasedEnvironmentName] = "redis://:\(password)@127.0.0.1:\(redis.port)/0"
         }
         node.process = try launchDetached(
             executable, arguments(of: node, in: state), environment: environment, log: home.log(node))
@@ -57,7 +59,7 @@ struct LocalNodes {
         node.lastAction = nil
     }
 
-    /// What `apus` is called with to be that node.
+    /// The arguments that start the node. They use the released names of settings, which every version accepts.
     func arguments(of node: ClusterState.Node, in state: ClusterState) -> [String] {
         let peer = "127.0.0.1:\(node.peerPort)"
         var arguments = [
@@ -68,7 +70,7 @@ struct LocalNodes {
         if state.isPrivate == true {
             arguments += [NodeSetting.clusterKey.flag, home.keyFile, NodeSetting.tokens.flag, "required"]
         } else if let redis = state.redis {
-            arguments += ["--registry", "redis://127.0.0.1:\(redis.port)/0"]
+            arguments += [NodeSetting.registry.releasedFlag, "redis://127.0.0.1:\(redis.port)/0"]
         }
         // Without Redis the first seed bootstraps the cluster, so every node gets the same list, which includes itself.
         let seeds = state.nodes.filter { state.redis == nil || $0.index != node.index }.map {
@@ -77,7 +79,7 @@ struct LocalNodes {
         if !seeds.isEmpty { arguments += ["--seeds", seeds.joined(separator: ",")] }
         // What was said for all of them in the environment goes to them by itself.
         if !isSaid(.callbackSecrets), FileManager.default.fileExists(atPath: home.secretsFile) {
-            arguments += [NodeSetting.callbackSecrets.flag, home.secretsFile]
+            arguments += [NodeSetting.callbackSecrets.releasedFlag, home.secretsFile]
         }
         if !isSaid(.backups) { arguments += [NodeSetting.backups.flag, home.backupFolder] }
         for (key, value) in (node.settings ?? [:]).sorted(by: { $0.key < $1.key }) { arguments += ["--" + key, value] }
@@ -85,7 +87,9 @@ struct LocalNodes {
     }
 
     private func isSaid(_ setting: NodeSetting) -> Bool {
-        ProcessInfo.processInfo.environment[setting.environmentName]?.isEmpty == false
+        [setting.environmentName, setting.releasedEnvironmentName].contains {
+            ProcessInfo.processInfo.environment[$0]?.isEmpty == false
+        }
     }
 
     /// Waits until each of `nodes` answers `/readyz` with 200; `progress` is told how many do. Throws when one has ended, or
@@ -96,7 +100,7 @@ struct LocalNodes {
         var waiting = nodes
         let ready = try await eventually(within: limit, every: .milliseconds(50)) {
             for node in waiting where node.process?.isAlive != true {
-                throw CommandFailure("\(node.name) ended while it started:\n" + lastLines(of: home.log(node), 10))
+                throw CommandFailure("\(node.name) exited during startup:\n" + lastLines(of: home.log(node), 10))
             }
             var still: [ClusterState.Node] = []
             for node in waiting where await !ClusterClient.isReady(node.url) { still.append(node) }
@@ -112,6 +116,6 @@ struct LocalNodes {
             reasons.append(reason ?? "\(node.name):\n" + lastLines(of: home.log(node), 5))
         }
         throw CommandFailure(
-            "not ready after \(Int(limit.components.seconds)) s: \(names)\n" + reasons.joined(separator: "\n"))
+            "\(names) did not become ready within \(limit.argumentText):\n" + reasons.joined(separator: "\n"))
     }
 }

@@ -13,26 +13,26 @@ struct LocalRedis {
     /// its nodes are stopped, so that they all store results in the same place.
     func ensure(in state: inout ClusterState) async throws -> String {
         if state.redis == nil {
-            let consequence = "nodes find each other through seeds and store results themselves"
+            let consequence = "Nodes find each other through seeds and store results themselves."
             if findExecutable("redis-server") == nil {
-                return "running without Redis (redis-server is not installed): \(consequence)"
+                return "The cluster is running without Redis, because redis-server is not installed. \(consequence)"
             }
             if state.nodes.contains(where: { $0.process?.isAlive == true }) {
-                return "running without Redis (`\(calledAs) down` and `\(calledAs) up` add it): \(consequence)"
+                return "The cluster is running without Redis. To add it, run `\(calledAs) down` and `\(calledAs) up`."
             }
         }
         if let redis = state.redis, let process = redis.process, process.isAlive {
             if process.state == .stopped {
                 throw CommandFailure(
-                    "Redis (process \(process.pid)) is stopped by a signal: `kill -CONT \(process.pid)` resumes it")
+                    "Redis (PID \(process.pid)) is suspended; resume it with `kill -CONT \(process.pid)`")
             }
-            return "Redis is running on port \(redis.port)"
+            return "Redis is running on port \(redis.port)."
         }
         let port = try port(for: state)
         let process = try await start(port: port, password: try home.redisPassword(of: state))
         state.redis = ClusterState.Redis(port: port, process: process)
         try home.save(state)
-        return "Redis started on port \(port)"
+        return "Started Redis on port \(port)."
     }
 
     private func port(for state: ClusterState) throws -> UInt16 {
@@ -41,13 +41,13 @@ struct LocalRedis {
             if state.nodes.contains(where: { $0.process?.isAlive == true }) {
                 let holder = Ports.holder(of: port).map { " by \($0)" } ?? ""
                 throw CommandFailure(
-                    "Redis has ended, and its port \(port) is taken\(holder); the nodes that run know no other: "
-                        + "free the port, or `\(calledAs) down` and `\(calledAs) up`")
+                    "cannot restart Redis: the running nodes expect it on port \(port), which is in use\(holder); "
+                        + "free the port, or run `\(calledAs) down` and `\(calledAs) up`")
             }
         }
         // Not the usual port, so that nobody takes this one for the machine's own.
         guard let port = Ports.firstFree(from: 6400, except: state.ports) else {
-            throw CommandFailure("no free port for Redis from 6400 up")
+            throw CommandFailure("no free port for Redis at or above 6400")
         }
         return port
     }
@@ -55,7 +55,7 @@ struct LocalRedis {
     private func start(port: UInt16, password: String?) async throws -> ProcessIdentity {
         guard let executable = findExecutable("redis-server") else {
             throw CommandFailure(
-                "the cluster in \(home.path) stores its results in Redis, but redis-server is not in PATH: "
+                "the cluster in \(home.path) stores its results in Redis, but redis-server is not in PATH; "
                     + "install it, or delete the cluster with `\(calledAs) down --wipe`")
         }
         try home.create(home.redisFolder)
@@ -77,7 +77,7 @@ struct LocalRedis {
         }
         guard answers, process.isAlive else {
             process.signal(SIGKILL)
-            throw CommandFailure("Redis did not start on port \(port):\n" + lastLines(of: log, 10))
+            throw CommandFailure("Redis failed to start on port \(port):\n" + lastLines(of: log, 10))
         }
         if !isFollowing { _ = askRedis(port, "CONFIG SET appendonly yes") }
         return process
@@ -126,7 +126,7 @@ func findExecutable(_ name: String) -> String? {
 func lastLines(of path: String, _ count: Int) -> String {
     // Dropped: that is what the user is told.
     guard let text = try? String(contentsOfFile: path, encoding: .utf8), !text.isEmpty else {
-        return "  (nothing in \(path))"
+        return "  (\(path) is empty or unreadable)"
     }
     return text.split(separator: "\n").suffix(count).map { "  " + $0 }.joined(separator: "\n") + "\n  (from \(path))"
 }

@@ -31,17 +31,19 @@ enum PortChoice: Equatable, Sendable {
         switch self {
         case .automatic:
             guard let port = Ports.firstFree(from: 8000, except: taken) else {
-                throw CommandFailure("there is no free port from 8000 up")
+                throw CommandFailure("no free HTTP port at or above 8000")
             }
             return port
         case .fixed(let start):
             guard let port = UInt16(exactly: Int(start) + index - 1) else {
-                throw CommandFailure("node-\(index) would need port \(Int(start) + index - 1), which does not exist")
+                throw CommandFailure(
+                    "port \(Int(start) + index - 1) for node-\(index) is out of range; choose a lower --ports value")
             }
             try requireFree(port, for: "node-\(index)")
             guard !taken.contains(port) else {
                 throw CommandFailure(
-                    "port \(port), meant for node-\(index), belongs to another node of this cluster: try --ports auto")
+                    "port \(port) for node-\(index) is assigned to another node of this cluster; use `apus up --ports auto`"
+                )
             }
             return port
         }
@@ -51,8 +53,8 @@ enum PortChoice: Equatable, Sendable {
 /// Throws an error that names the port, and who has it as far as can be seen.
 func requireFree(_ port: UInt16, for node: String) throws {
     if Ports.isFree(port) { return }
-    let holder = Ports.holder(of: port).map { "by \($0)" } ?? "by a program of another user"
+    let holder = Ports.holder(of: port) ?? "another process"
     throw CommandFailure(
-        "port \(port), meant for \(node), is taken \(holder): stop that program, or say `up --ports auto` to take free ports "
-            + "(`up --ports 8100` to begin elsewhere)")
+        "port \(port) for \(node) is in use by \(holder); stop that process, or choose other ports with "
+            + "`apus up --ports auto` or `apus up --ports 8100`")
 }

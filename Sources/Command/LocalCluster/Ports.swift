@@ -39,7 +39,7 @@ enum Ports {
         return address
     }
 
-    /// Who listens on a TCP port, as far as this user may see: `redis-server (process 812)`.
+    /// Who listens on a TCP port, as far as this user may see: `redis-server (PID 812)`.
     static func holder(of port: UInt16) -> String? {
         let inodes = ["/proc/net/tcp", "/proc/net/tcp6"].flatMap { listeners(in: $0, port: port) }
         guard !inodes.isEmpty else { return nil }
@@ -52,7 +52,7 @@ enum Ports {
                 guard let link, links.contains(link) else { continue }
                 // Dropped: the process has ended meanwhile.
                 let program = try? String(contentsOfFile: "/proc/\(pid)/comm", encoding: .utf8)
-                return "\(program?.trimmed ?? "a program") (process \(pid))"
+                return "\(program?.trimmed ?? "a process") (PID \(pid))"
             }
         }
         return nil

@@ -90,7 +90,8 @@ package final class StandardError: Sendable {
         state.withLock { state in
             if state.queue.isEmpty, state.dropped > 0 {
                 state.queue = Array(
-                    "apus: \(state.dropped) lines of this log are missing: nobody read them in time\n".utf8)
+                    "Warning: dropped \(counted(state.dropped, "log line")) because the log was not read fast enough\n"
+                        .utf8)
                 state.dropped = 0
             }
             state.isDraining = !state.queue.isEmpty

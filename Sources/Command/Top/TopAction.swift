@@ -12,9 +12,9 @@ enum TopAction: Equatable, Sendable {
     var question: String {
         func tasks(_ ids: [String]) -> String { ids.count == 1 ? "this task" : "\(ids.count) tasks" }
         return switch self {
-        case .pauseQueue(let name): "Start nothing more of queue \(name)?"
-        case .resumeQueue(let name): "Let queue \(name) go on?"
-        case .retry(let ids): "Begin a new run of \(tasks(ids))?"
+        case .pauseQueue(let name): "Pause queue \(name)?"
+        case .resumeQueue(let name): "Resume queue \(name)?"
+        case .retry(let ids): "Retry \(tasks(ids))?"
         case .cancel(let ids): "Cancel \(tasks(ids))?"
         }
     }
@@ -27,19 +27,19 @@ extension TopAction {
             switch self {
             case .pauseQueue(let name):
                 try await set(name, isPaused: true, client)
-                return "queue \(name) is paused: what runs goes on"
+                return "Queue \(name) paused. Running tasks continue."
             case .resumeQueue(let name):
                 try await set(name, isPaused: false, client)
-                return "queue \(name) goes on"
+                return "Queue \(name) resumed."
             case .retry(let ids):
-                return await each(ids, "begun again") { _ = try await client.send(.post, "/api/tasks/\($0)/retry") }
+                return await each(ids, "Retried") { _ = try await client.send(.post, "/api/tasks/\($0)/retry") }
             case .cancel(let ids):
-                return await each(ids, "cancelled, or asked to stop") {
+                return await each(ids, "Cancellation requested for") {
                     _ = try await client.send(.delete, "/api/tasks/\($0)")
                 }
             }
         } catch {
-            return "\(error)"
+            return "Error: \(error)"
         }
     }
 
@@ -56,9 +56,9 @@ extension TopAction {
                 try await body(id)
                 done += 1
             } catch {
-                problem = "; \(error)"
+                problem = " Error: \(error)"
             }
         }
-        return "\(done) of \(ids.count) \(outcome)\(problem)"
+        return "\(outcome) \(done) of \(counted(ids.count, "task")).\(problem)"
     }
 }

@@ -40,7 +40,7 @@ struct TopScreen {
         case .tasks(let scope):
             let table = TopTable(data.tasks ?? [], of: scope, now: data.date)
             lines += self.table(table, &state, room: height - lines.count - 1)
-        case .task: lines += text(data.details ?? ["..."], &state, room: height - lines.count - 1)
+        case .task: lines += text(data.details ?? ["Loading..."], &state, room: height - lines.count - 1)
         case .keys: lines += text(Self.keys(state.mayWrite), &state, room: height - lines.count - 1)
         }
         lines = Array(lines.prefix(height - 1))
@@ -58,7 +58,7 @@ struct TopScreen {
     }
 
     private func summary(_ state: TopState) -> String {
-        guard let moment = data.history.last else { return data.problem ?? "asking the cluster ..." }
+        guard let moment = data.history.last else { return data.problem ?? "Connecting to the cluster..." }
         let cluster = moment.cluster
         let alive = cluster.members.count { $0.state == "alive" }
         let total = cluster.members.count { $0.state != "left" }
@@ -66,14 +66,14 @@ struct TopScreen {
             terminal.paint(cluster.name, .bold), terminal.paint(cluster.status, cluster.isHealthy ? .green : .yellow),
         ]
         // Before the figures, which they qualify.
-        if state.isPaused { parts.append(terminal.paint("paused", .yellow)) }
-        if let age, age > 2, !state.isPaused { parts.append(terminal.paint("\(brief(age)) old", .red)) }
+        if state.isPaused { parts.append(terminal.paint("frozen", .yellow)) }
+        if let age, age > 2, !state.isPaused { parts.append(terminal.paint("updated \(brief(age)) ago", .red)) }
         parts += ["\(alive)/\(total) nodes", "\(moment.workers.busy)/\(moment.workers.slots) slots"]
         if let rate = data.history.completionRate {
-            parts.append("\(String(format: rate < 9.95 ? "%.1f" : "%.0f", rate)) done/s")
+            parts.append("\(String(format: rate < 9.95 ? "%.1f" : "%.0f", rate)) tasks/s")
         }
         if let wait = LongestWait(moment.queues) {
-            parts.append("wait \(brief(wait.seconds)) (\(wait.isPaused ? "paused" : clipped(wait.queue, 24)))")
+            parts.append("max wait \(brief(wait.seconds)) (\(wait.isPaused ? "paused" : clipped(wait.queue, 24)))")
         }
         return parts.joined(separator: "  ")
     }
@@ -120,7 +120,7 @@ struct TopScreen {
             switch layer.page {
             case .tasks(let scope): text += " › " + printable(scope.title, lineEnd: " ")
             case .task: text += " › task"
-            case .keys: text += " › keys"
+            case .keys: text += " › help"
             case .table: break
             }
         }
@@ -129,24 +129,24 @@ struct TopScreen {
 
     private func foot(_ state: TopState) -> String {
         if let question = state.question {
-            return terminal.paint(printable(question.question, lineEnd: " ") + " y: yes, any other key: no", .yellow)
+            return terminal.paint(printable(question.question, lineEnd: " ") + " [y/N]", .yellow)
         }
-        if state.isTyping { return "/" + state.layer.filter + "▏  Enter: done  Esc: all rows" }
+        if state.isTyping { return "/" + state.layer.filter + "▏  Enter apply  Esc clear" }
         if let message = state.message { return terminal.paint(printable(message, lineEnd: " "), .yellow) }
         if let problem = data.problem, data.history.last != nil {
             return terminal.paint(printable(problem, lineEnd: " "), .red)
         }
         var hints: [String] = []
-        if !state.layer.filter.isEmpty { hints.append("only with \"\(state.layer.filter)\" (Esc: all)") }
+        if !state.layer.filter.isEmpty { hints.append("filter \"\(state.layer.filter)\" (Esc clears)") }
         if state.layer.list.isFollowing { hints.append("following") }
         let leave = state.layers.count > 1 ? "q back" : "q quit"
         switch state.layer.page {
         case .table(.queue) where state.mayWrite:
-            hints.append("↑↓ select  Enter tasks  P pause, resume  / filter  < > sort  ? keys  \(leave)")
-        case .table: hints.append("↑↓ select  Enter tasks  / filter  < > sort  I reverse  p freeze  ? keys  \(leave)")
+            hints.append("↑↓ select  Enter tasks  P pause/resume  / filter  < > sort  ? help  \(leave)")
+        case .table: hints.append("↑↓ select  Enter tasks  / filter  < > sort  I reverse  p freeze  ? help  \(leave)")
         case .tasks:
             let changes = state.mayWrite ? "r retry  c cancel" : "/ filter"
-            hints.append("↑↓ select  Enter why, events  Space mark  \(changes)  ? keys  \(leave)")
+            hints.append("↑↓ select  Enter details  Space mark  \(changes)  ? help  \(leave)")
         case .task: hints.append("↑↓ scroll  \(state.mayWrite ? "r retry  c cancel  " : "")\(leave)")
         case .keys: hints.append("↑↓ scroll  \(leave)")
         }
@@ -189,17 +189,17 @@ struct TopScreen {
             }
         }
         if table.rows.isEmpty, data.history.last != nil {
-            lines.append("  " + (isEmpty ? nothing(state.layer.page) : "nothing has \"\(state.layer.filter)\" in it"))
+            lines.append("  " + (isEmpty ? nothing(state.layer.page) : "No rows match \"\(state.layer.filter)\"."))
         }
         return lines
     }
 
     private func nothing(_ page: TopState.Page) -> String {
         switch page {
-        case .table: "nothing has run in the last minute"
-        case .tasks where data.tasks == nil: "..."
-        case .tasks(.failed): "nothing has failed for good"
-        default: "no task"
+        case .table: "No activity in the last minute."
+        case .tasks where data.tasks == nil: "Loading..."
+        case .tasks(.failed): "No failed tasks."
+        default: "No tasks."
         }
     }
 
@@ -212,26 +212,29 @@ struct TopScreen {
 
     static func keys(_ mayWrite: Bool) -> [String] {
         [
-            "1 2 3 4     types, queues, nodes, what has failed for good; also t u n f, Tab",
-            "↑ ↓ j k     select a row; also PgUp PgDn Home End; Esc: none",
-            "Enter →     its tasks; of a task: why it does not run, and its events",
-            "q Esc ←     back; q ends `top` at last",
-            "< >         sort by another column",
-            "I           the other way round",
-            "/           only rows with this text; Esc: all",
-            "Space       mark a row",
-            "F           renew the order although a row is selected, and follow it",
-            "p           freeze the screen, and let it go on",
+            "1 2 3 4     Show types, queues, nodes or failed tasks (also t u n f, Tab)",
+            "↑ ↓ j k     Select a row (also PgUp, PgDn, Home, End); Esc deselects",
+            "Enter →     List the row's tasks, or show a task's details and events",
+            "q Esc ←     Go back; q quits from the top level",
+            "< >         Change the sort column",
+            "I           Reverse the sort order",
+            "/           Filter rows by text; Esc clears the filter",
+            "Space       Mark or unmark a row",
+            "F           Keep sorting while a row is selected, and follow that row",
+            "p           Freeze or unfreeze the display",
         ]
             + (mayWrite
                 ? [
-                    "", "P           pause a queue, or let it go on", "r           run the chosen tasks again",
-                    "c           cancel them",
-                ] : ["", "With --write: pause queues, retry and cancel tasks."])
+                    "", "P           Pause or resume the selected queue",
+                    "r           Retry the selected or marked tasks",
+                    "c           Cancel the selected or marked tasks",
+                ] : ["", "Start with --write to pause queues and to retry or cancel tasks."])
             + [
-                "", "WAIT95: 95 % of the tasks of the last minute waited no longer to be started.",
-                "RUN95: 95 % of the attempts took no longer. `wait` at the top: of the oldest",
-                "task that is ready. SHARE OF TIME: of all that slots were busy with.",
+                "", "P95 WAIT    p95 of the time that tasks waited to start, in the last minute",
+                "P95 RUN     p95 of the run time of attempts, in the last minute",
+                "MAX WAIT    How long the oldest ready task has been waiting",
+                "SLOT TIME   The type's share of the time that slots were busy",
+                "IN/S OUT/S  Tasks arriving and finishing per second",
             ]
     }
 }

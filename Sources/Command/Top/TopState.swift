@@ -217,8 +217,8 @@ struct TopState {
         case (.table(.queue), .character("P")):
             guard let queue = layer.list.selected else { return choose("a queue") }
             ask(pausedQueues.contains(queue) ? .resumeQueue(queue) : .pauseQueue(queue))
-        case (.tasks, .character("r")): chosen.isEmpty ? choose("tasks") : ask(.retry(Self.ids(chosen)))
-        case (.tasks, .character("c")): chosen.isEmpty ? choose("tasks") : ask(.cancel(Self.ids(chosen)))
+        case (.tasks, .character("r")): chosen.isEmpty ? choose("a task") : ask(.retry(Self.ids(chosen)))
+        case (.tasks, .character("c")): chosen.isEmpty ? choose("a task") : ask(.cancel(Self.ids(chosen)))
         default: break
         }
     }
@@ -233,11 +233,11 @@ struct TopState {
         Set(rows.compactMap { TaskID(row: $0) }).sorted().map(\.description)
     }
 
-    private mutating func choose(_ what: String) { message = "choose \(what) first: with the arrows" }
+    private mutating func choose(_ what: String) { message = "Select \(what) with the arrow keys first." }
 
     private mutating func ask(_ action: TopAction) {
         guard mayWrite else {
-            message = "`top` changes nothing unless it is called with --write"
+            message = "Read-only mode. Start `top` with --write to make changes."
             return
         }
         question = action

@@ -12,6 +12,8 @@ struct TopTable {
         var isAscending = false
         /// Those with the greatest go first when there is no room, and then the last ones. The first column always stays.
         var rank = 0
+        /// The field that holds the column's numeric value in `--json`. Nil if there is none.
+        var key: String?
 
         static func name(_ title: String) -> Column {
             text(title, 10...40)
@@ -27,12 +29,12 @@ struct TopTable {
         /// Seconds since something happened: the newest first.
         static func ago(_ title: String) -> Column { Column(title: title, least: 7, most: 7, isAscending: true) }
 
-        static func number(_ title: String, _ width: Int, rank: Int = 0) -> Column {
-            Column(title: title, least: width, most: width, rank: rank)
+        static func number(_ title: String, _ width: Int, rank: Int = 0, key: String? = nil) -> Column {
+            Column(title: title, least: width, most: width, rank: rank, key: key)
         }
 
-        static func bar(_ title: String, rank: Int = 0) -> Column {
-            Column(title: title, least: title.count, most: 32, isRightAligned: false, rank: rank)
+        static func bar(_ title: String, rank: Int = 0, key: String? = nil) -> Column {
+            Column(title: title, least: title.count + 1, most: 32, isRightAligned: false, rank: rank, key: key)
         }
     }
 
@@ -116,7 +118,7 @@ struct TopTable {
         table.rows = order(by: standardOrder, isReversed: false).compactMap { rows[$0] }.map { row in
             shown.map { column in
                 let cell = row.cells[column]
-                if case .bar(let part) = cell.content { return Table.Cell(String(format: "%.1f %%", part * 100)) }
+                if case .bar(let part) = cell.content { return Table.Cell(String(format: "%.1f%%", part * 100)) }
                 return Table.Cell(printable(cell.content.text, lineEnd: " "), cell.colour)
             }
         }
@@ -208,8 +210,8 @@ struct TopTable {
     }
 }
 
-/// For a narrow column: `12 ms`, `1.8 s`, `45 s`, `5 min`.
+/// For a narrow column: `12ms`, `1.8s`, `45s`, `5m`.
 func brief(_ seconds: Double) -> String {
-    if seconds < 0.0995 { return "\(Int((max(0, seconds) * 1000).rounded())) ms" }
-    return seconds < 9.95 ? String(format: "%.1f s", seconds) : age(seconds)
+    if seconds < 0.0995 { return "\(Int((max(0, seconds) * 1000).rounded()))ms" }
+    return seconds < 9.95 ? String(format: "%.1fs", seconds) : age(seconds)
 }

@@ -21,9 +21,9 @@ extension TopTable {
 
     private init(types history: TopHistory) {
         columns = [
-            .name("TYPE"), .number("RUN/S", 6), .number("BUSY", 5), .bar("SHARE OF TIME", rank: 1),
-            .number("WAIT95", 7),
-            .number("RUN95", 7), .number("FAILED", 7),
+            .name("TYPE"), .number("RUNS/S", 7, key: "runs_per_second"), .number("BUSY", 5, key: "running"),
+            .bar("SLOT TIME", rank: 1, key: "slot_time_share"), .number("P95 WAIT", 9, key: "p95_wait_seconds"),
+            .number("P95 RUN", 8, key: "p95_run_seconds"), .number("FAILED", 7, key: "failure_share"),
         ]
         standardOrder = 3
         guard let moment = history.last else {
@@ -47,7 +47,7 @@ extension TopTable {
                     Cell(content: .bar(share ?? 0), order: share ?? 0, colour: .cyan), .time(recent?.wait.p95),
                     .time(recent?.run.p95),
                     .text(
-                        failed.map { String(format: "%.1f %%", $0 * 100) } ?? "-", order: failed,
+                        failed.map { String(format: "%.1f%%", $0 * 100) } ?? "-", order: failed,
                         failed ?? 0 > 0.1 ? .red : nil),
                 ])
         }
@@ -55,8 +55,11 @@ extension TopTable {
 
     private init(queues moment: TopMoment?) {
         columns = [
-            .name("QUEUE"), .number("LONGEST", 8), .number("READY", 6), .number("BUSY", 5), .number("IN/S", 6, rank: 2),
-            .number("DONE/S", 7, rank: 1), .number("WAIT95", 7), .number("RUN95", 7),
+            .name("QUEUE"), .number("MAX WAIT", 9), .number("READY", 6, key: "ready"),
+            .number("BUSY", 5, key: "running"),
+            .number("IN/S", 6, rank: 2, key: "arrivals_per_second"),
+            .number("OUT/S", 6, rank: 1, key: "finished_per_second"), .number("P95 WAIT", 9, key: "p95_wait_seconds"),
+            .number("P95 RUN", 8, key: "p95_run_seconds"),
         ]
         standardOrder = 1
         // A queue's own count has those, too, that a node has taken and not begun.
@@ -78,8 +81,10 @@ extension TopTable {
     private init(nodes history: TopHistory) {
         columns = [
             .name("NODE"), .text("STATE", 9...9),
-            .bar("SLOTS"), .number("BUSY", 6), .number("DONE/S", 7), .number("READY", 6), .number("OPEN", 6),
-            .number("STOLEN/S", 8, rank: 1), .number("JOURNAL", 7, rank: 2),
+            .bar("SLOTS"), .number("BUSY", 6, key: "running"), .number("OUT/S", 6, key: "finished_per_second"),
+            .number("READY", 6, key: "ready"), .number("UNFINISHED", 11, key: "unfinished"),
+            .number("STOLEN/S", 9, rank: 1, key: "stolen_per_second"),
+            .number("JOURNAL", 8, rank: 2, key: "journal_bytes"),
         ]
         standardOrder = 0
         rows = (history.last?.cluster.members ?? []).filter { $0.state != "left" }.map { member in

@@ -14,9 +14,9 @@ enum TopScope: Hashable, Sendable {
     var title: String {
         switch self {
         case .type(let name): "tasks of type \(name)"
-        case .queue(let name): "tasks of queue \(name)"
-        case .node(let name): "what \(name) runs"
-        case .failed: "failed for good"
+        case .queue(let name): "tasks in queue \(name)"
+        case .node(let name): "tasks running on \(name)"
+        case .failed: "failed tasks"
         }
     }
 
@@ -132,10 +132,10 @@ extension TopTable {
         let isSlots = if case .node = scope { true } else { false }
         columns = [
             .text("TYPE", 10...30),
-            isFailed ? .ago("FAILED") : .text("STATE", 10...10),
+            isFailed ? .ago("FAILED") : .text("STATUS", 10...10),
             .text("QUEUE", 7...20, rank: 2),
-            isFailed ? .number("TRIES", 5, rank: 3) : isSlots ? .text("OWNER", 7...20) : .ago("CREATED"),
-            .number("RAN", 6), .text("AT", 6...20, rank: 1),
+            isFailed ? .number("ATTEMPTS", 9, rank: 3) : isSlots ? .text("OWNER", 7...20) : .ago("AGE"),
+            .number("RUNTIME", 8), .text("NODE", 6...20, rank: 1),
             isFailed ? .text("ERROR", 30...200) : .text("ID", 9...36),
         ]
         standardOrder = 1
@@ -152,7 +152,9 @@ extension TopTable {
                     .text(task.type),
                     isFailed
                         ? .time(ago(task.finishedAt))
-                        : .text(task.status, order: Double(place), TaskReport.colour(task.status)),
+                        : .text(
+                            task.status == "processing" ? "running" : task.status, order: Double(place),
+                            TaskReport.colour(task.status)),
                     .text(task.queue),
                     isFailed
                         ? .count(task.attempts) : isSlots ? .text(task.owner ?? "-") : .time(ago(task.createdAt)),

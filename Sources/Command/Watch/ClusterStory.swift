@@ -32,10 +32,10 @@ struct ClusterStory {
     mutating func take(_ cluster: ClusterDocument?, at now: Timestamp) -> [Event] {
         guard let cluster else {
             defer { isSilent = true }
-            return isSilent || last == nil ? [] : [Event(at: now, text: "no node answers", colour: .red)]
+            return isSilent || last == nil ? [] : [Event(at: now, text: "cluster is unreachable", colour: .red)]
         }
         var events: [Event] = []
-        if isSilent { events.append(Event(at: now, text: "\(cluster.answeredBy) answers")) }
+        if isSilent { events.append(Event(at: now, text: "reconnected to \(cluster.answeredBy)")) }
         isSilent = false
         let before = last
         last = cluster
@@ -48,9 +48,8 @@ struct ClusterStory {
         events += members(before, cluster, at: now)
         for takeover in cluster.takeovers { events += phases(of: takeover, at: now) }
         if !isWhole(before), isWhole(cluster) {
-            let copies = cluster.view.copies
-            events.append(
-                Event(at: now, text: "every task is on \(copies) disk\(copies == 1 ? "" : "s") again", colour: .green))
+            let text = "replication restored: every task has \(counted(cluster.view.copies, "replica"))"
+            events.append(Event(at: now, text: text, colour: .green))
         }
         events += lasting(cluster.warnings, at: now)
         return events.sorted { $0.at.milliseconds < $1.at.milliseconds }
@@ -82,17 +81,17 @@ struct ClusterStory {
             let was = before.members.first { $0.name == member.name }
             guard was?.state != member.state || was?.generation != member.generation else {
                 guard was?.load.isDraining != member.load.isDraining, member.load.isDraining else { return nil }
-                return Event(at: now, text: "\(member.name) takes no new work", colour: .yellow)
+                return Event(at: now, text: "\(member.name) is draining", colour: .yellow)
             }
             let (text, colour): (String, Terminal.Colour?) =
                 switch member.state {
-                case "alive" where was == nil || was?.state == "joining": ("has joined", .green)
+                case "alive" where was == nil || was?.state == "joining": ("joined", .green)
                 case "alive" where was?.state == "suspect" && was?.generation == member.generation:
-                    ("answers again", .green)
-                case "alive": ("is back", .green)
-                case "suspect": ("does not answer", .yellow)
-                case "dead": ("is gone", .red)
-                case "left": ("has left", nil)
+                    ("is responding again", .green)
+                case "alive": ("rejoined", .green)
+                case "suspect": ("is not responding", .yellow)
+                case "dead": ("is dead", .red)
+                case "left": ("left the cluster", nil)
                 default: ("is \(member.state)", nil)
                 }
             return Event(at: member.since, text: "\(member.name) \(text)", colour: colour)
@@ -104,26 +103,24 @@ struct ClusterStory {
         let name = "\(takeover.ledger)/\(takeover.term)"
         func isNew(_ phase: String) -> Bool { told.insert(name + phase).inserted }
         guard takeover.recovered > 0 else { return [] }
-        let (tasks, verb) = takeover.recovered == 1 ? ("task", "is") : ("\(compact(takeover.recovered)) tasks", "are")
+        let tasks = counted(takeover.recovered, "task")
         var events: [Event] = []
         if isNew("") {
             events.append(
-                Event(
-                    at: takeover.at, text: "\(takeover.to) owns the \(tasks) of \(takeover.from): they were on its disk"
-                ))
+                Event(at: takeover.at, text: "failover: \(takeover.to) took over \(tasks) from \(takeover.from)"))
         }
         if let start = takeover.firstStart, isNew("start") {
-            var text = "work goes on"
+            var text = "work resumed"
             if let heard = takeover.lastHeard {
                 let pause = Double(max(0, start.milliseconds - heard.milliseconds)) / 1000
-                text += ", \(span(pause)) after \(takeover.from) was last heard"
+                text += " \(span(pause)) after \(takeover.from) was last seen"
             }
             events.append(Event(at: start, text: text, colour: .green))
         }
         if takeover.left == 0, isNew("end") {
-            let again = takeover.wasRunning.map { $0 == 0 ? "" : "; \(compact($0)) begun again" }
+            let again = takeover.wasRunning.map { $0 == 0 ? "" : " (\(compact($0)) interrupted and run again)" }
             events.append(
-                Event(at: now, text: "the \(tasks) of \(takeover.from) \(verb) done\(again ?? "")", colour: .green))
+                Event(at: now, text: "\(tasks) from \(takeover.from) finished\(again ?? "")", colour: .green))
         }
         return events
     }

@@ -17,8 +17,9 @@ struct StatusWatch {
     func run() async throws {
         let client = try options.watchClient()
         let news = News(client)
-        let task = Task { await news.run() }
-        defer { task.cancel() }
+        let alerts = AlertPoller()
+        let tasks = [Task { await news.run() }, Task { await alerts.run(client) }]
+        defer { for task in tasks { task.cancel() } }
         var page = StatusPage()
         for await _ in news.moments {
             let local = options.isLocal ? try ClusterFolder().require() : nil
@@ -27,12 +28,27 @@ struct StatusWatch {
             // Dropped: the page says that nobody answers.
             let cluster = try? await client.get("/api/cluster", as: ClusterDocument.self)
             if let cluster { await client.meet(cluster.members) }
-            let report = StatusReport(cluster: cluster, queues: await queues, local: local)
+            let report = StatusReport(cluster: cluster, queues: await queues, alerts: await alerts.latest, local: local)
             let terminal = Terminal(descriptor: STDOUT_FILENO)
             guard !isOutputClosed() else { return }
             writeToOutput(page.redrawn(report, isWide: isWide, terminal: terminal))
             try await Task.sleep(for: Self.rest)
         }
+    }
+}
+
+/// Fetches alerts on its own schedule: they are expensive to compute, and a slow response must not delay a redraw.
+private actor AlertPoller {
+    private(set) var latest: [Alert] = []
+
+    private static let interval = Duration.seconds(2)
+
+    func run(_ client: WatchClient) async {
+        repeat {
+            guard let node = await client.current() else { continue }
+            // Dropped: the previous alerts stay on screen until a request succeeds.
+            if let alerts = try? await Alert.fetch(from: ClusterClient(nodes: [node])) { latest = alerts }
+        } while await Task.pause(for: Self.interval)
     }
 }
 

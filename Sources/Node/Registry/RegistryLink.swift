@@ -10,6 +10,7 @@ actor RegistryLink {
     private var cluster: ClusterID?
     /// What the registry has refused last, by the kind of write; one that it takes again is no more among them.
     private var refusals: [Write: RegistryError] = [:]  // Bound: kinds of writes.
+    private var isStarted = false
     private var isStopped = false
     private var timer: (any ScheduledAction)?
     private let founding: Founding
@@ -55,6 +56,7 @@ actor RegistryLink {
     }
 
     func start() {
+        isStarted = true
         node.registry.start { [self] event in onLoop { $0.happened(event) } }
         lookAfter()
     }
@@ -63,7 +65,10 @@ actor RegistryLink {
         isStopped = true
         outcomes.stop()
         timer?.cancel()
+        // A node that failed during startup never registered, and neither does a node without Redis.
+        guard isStarted else { return }
         node.registry.unregister(node.identity) { [node] result in
+            if case .failure(.unsupported) = result { return }
             guard case .failure(let error) = result, error != .stopped else { return }
             node.ignore("\(error)", at: .registry, "others look for this node until its entry expires")
         }

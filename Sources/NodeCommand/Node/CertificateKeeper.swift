@@ -49,7 +49,7 @@ final class CertificateKeeper: Sendable {
             do {
                 let next = try renewal(try look.get())
                 held.withLock { $0 = (next, nil) }
-                logger.info("the certificate was read again", metadata: ["ends": "\(state.ends.rfc3339)"])
+                logger.info("certificate reloaded", metadata: ["ends": "\(state.ends.rfc3339)"])
                 return true
             } catch {
                 held.withLock { $0.refusal = "\(error)" }
@@ -62,12 +62,12 @@ final class CertificateKeeper: Sendable {
         let next = try ServerCertificate(chain: contents[0], key: contents[1])
         let now = Timestamp(milliseconds: Int64(Date().timeIntervalSince1970 * 1000))
         for (index, certificate) in next.chain.enumerated() {
-            let name = index == 0 ? "the one" : "the intermediate certificate \(certificate.subject)"
+            let name = index == 0 ? "the new certificate" : "the intermediate certificate \(certificate.subject)"
             guard now >= certificate.begins else {
-                throw CommandFailure("\(name) in the file begins at \(certificate.begins.rfc3339)")
+                throw CommandFailure("\(name) is not valid until \(certificate.begins.rfc3339)")
             }
             guard now < certificate.ends else {
-                throw CommandFailure("\(name) in the file has ended at \(certificate.ends.rfc3339)")
+                throw CommandFailure("\(name) expired at \(certificate.ends.rfc3339)")
             }
         }
         return next

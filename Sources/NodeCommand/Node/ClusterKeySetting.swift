@@ -14,7 +14,7 @@ struct ClusterKeySetting: Equatable, Sendable {
     var warning: String? {
         var status = stat()
         guard let file, stat(file, &status) == 0, status.st_mode & S_IROTH != 0 else { return nil }
-        return "every user of this machine can read the cluster key: `chmod o-r \(file)` ends that"
+        return "the cluster key file is readable by every user of this machine; run `chmod o-r \(file)`"
     }
 
     /// Gives the node what the file has from now on, until the task is cancelled. A bad file changes nothing.
@@ -40,15 +40,13 @@ extension SettingReader {
         guard let said = said(.clusterKey), !said.text.isEmpty else { return nil }
         let file = KeyRing.isKey(said.text) ? nil : said.text
         if file == nil, case .flag = said.origin {
-            complain(
-                "\(said.origin): every user of the machine can read what a command is called with: give the name of a file, or "
-                    + NodeSetting.clusterKey.environmentName)
+            complain(NodeSetting.clusterKey.secretInFlag("a key", at: said.origin))
             return nil
         }
         do throws(KeyRing.Invalid) {
             return ClusterKeySetting(keys: try KeyRing.read(setting: said.text), file: file)
         } catch {
-            complain("\(said.origin): \(file.map { "`\($0)`" } ?? "it") \(error)")
+            complain("\(said.origin): \(file.map { "`\($0)`" } ?? "the value") \(error)")
             return nil
         }
     }

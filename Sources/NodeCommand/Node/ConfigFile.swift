@@ -12,6 +12,8 @@ import ApusPrimitives
 enum ConfigFile {
     struct Entry: Equatable {
         var setting: NodeSetting
+        /// The name that the line uses, which may be an alias.
+        var key: String
         var value: String
         /// Everything after `=`. Apus 1.2 used this as the value.
         var literal: String
@@ -34,33 +36,34 @@ enum ConfigFile {
             throw SyntaxError("use `=` instead of `:`, as in `\(match.1) = VALUE`")
         }
         try requireVisible(key)
-        if key.hasPrefix("[") { throw SyntaxError("the file has no sections: remove `\(key)`") }
+        if key.hasPrefix("[") { throw SyntaxError("sections are not supported; remove `\(key)`") }
         guard let equals else { throw SyntaxError("expected `key = value`, found `\(content)`") }
         let setting = try setting(named: key)
         let rest = content[content.index(after: equals)...]
-        return Entry(setting: setting, value: try value(of: setting, in: rest), literal: rest.trimmed)
+        return Entry(
+            setting: setting, key: key.replacing("_", with: "-"), value: try value(of: setting, in: rest),
+            literal: rest.trimmed)
     }
 
     /// Keys may be written with `_` for `-`.
     private static func setting(named key: String) throws(SyntaxError) -> NodeSetting {
-        if let setting = NodeSetting(rawValue: key.replacing("_", with: "-")) { return setting }
+        if let setting = NodeSetting(key: key.replacing("_", with: "-")) { return setting }
         let plain = key.lowercased().replacing("_", with: "-").replacing(/^(export\s+)?(--|apus-)?/, with: "")
-        if NodeSetting(rawValue: plain) != nil {
-            throw SyntaxError("`\(key)` is not the name of a setting in this file: write `\(plain) = VALUE`")
+        if let setting = NodeSetting(key: plain) {
+            throw SyntaxError("`\(key)` is not a valid key in a configuration file; write `\(setting.key) = VALUE`")
         }
-        throw SyntaxError(
-            "there is no setting `\(key)`" + SettingSources.hint(key, among: NodeSetting.allCases.map(\.key)))
+        throw SyntaxError("unknown setting `\(key)`" + SettingSources.hint(key, among: NodeSetting.allKeys))
     }
 
     private static func value(of setting: NodeSetting, in rest: Substring) throws(SyntaxError) -> String {
         let text = rest.trimmed
         if let quote = text.first, quote == "\"" || quote == "'" {
             guard let end = text.dropFirst().firstIndex(of: quote) else {
-                throw SyntaxError("the value of `\(setting.key)` lacks its closing quote (\(quote))")
+                throw SyntaxError("the value of `\(setting.key)` has no closing quote (\(quote))")
             }
             guard text[end...].dropFirst().trimmed.first.map({ $0 == "#" || $0 == ";" }) ?? true else {
                 throw SyntaxError(
-                    "only a comment may follow the closing quote: put the whole value in one pair of quotes")
+                    "only a comment may follow the closing quote; put the whole value in one pair of quotes")
             }
             let value = String(text[..<end].dropFirst())
             try requireVisible(value, allowsFormatting: quote == "'")
@@ -71,7 +74,7 @@ enum ConfigFile {
         try requireVisible(value)
         if let first = value.first, "“”„‘’‚«»`´".contains(first) {
             throw SyntaxError(
-                "the value of `\(setting.key)` begins with the typographic quote \(first): use \" or no quotes")
+                "the value of `\(setting.key)` begins with the typographic quote \(first); use \" or no quotes")
         }
         try requireNoVariable(value, of: setting)
         // A node creates these directories, so nothing else would reveal a wrong path.
@@ -81,8 +84,8 @@ enum ConfigFile {
             let shown = value[mistake].unicodeScalars.map { $0.isASCII && $0 != "\t" ? String($0) : name(of: $0) }
                 .joined()
             throw SyntaxError(
-                "unexpected `\(shown)` in the path of `\(setting.key)`: a comment begins with a space and `#`. "
-                    + "If it is part of the path, put the path in single quotes")
+                "unexpected `\(shown)` in the path of `\(setting.key)`; start a comment with a space and `#`, "
+                    + "or put the path in single quotes to use it literally")
         }
         return value
     }
@@ -91,19 +94,19 @@ enum ConfigFile {
         guard setting.isPath, !value.contains("://"), let variable = value.firstRange(of: /\$[{(]?\w+[})]?|%\w+%|^%\w/)
         else { return }
         throw SyntaxError(
-            "variables such as `\(value[variable])` are not expanded: write out the path, or begin it with `~/`. "
-                + "If it is part of the path, put the path in single quotes")
+            "variables such as `\(value[variable])` are not expanded; write the full path, start it with `~/`, "
+                + "or put it in single quotes to use it literally")
     }
 
     /// - Parameter allowsFormatting: some scripts and emoji need characters such as the zero-width joiner.
     private static func requireVisible(_ text: String, allowsFormatting: Bool = false) throws(SyntaxError) {
         for scalar in text.unicodeScalars {
             if scalar == "\u{FFFD}" || scalar == "\0" {
-                throw SyntaxError("the line is not UTF-8 text: save the file as UTF-8")
+                throw SyntaxError("the line is not valid UTF-8; save the file as UTF-8")
             }
             let category = scalar.properties.generalCategory
             if category == .control && scalar != "\t" || category == .format && !allowsFormatting {
-                throw SyntaxError("the line contains the invisible character \(name(of: scalar)): remove it")
+                throw SyntaxError("the line contains the invisible character \(name(of: scalar)); remove it")
             }
         }
     }
@@ -116,6 +119,17 @@ enum ConfigFile {
 }
 
 extension NodeSetting {
+    /// The documented names, followed by their aliases.
+    static var allKeys: [String] {
+        allCases.map(\.key) + allCases.filter { $0.key != $0.releasedKey }.map(\.releasedKey)
+    }
+
+    /// The message for a secret that was passed as a flag. It does not quote the secret.
+    func secretInFlag(_ secret: String, at origin: SettingOrigin) -> String {
+        "\(origin): \(secret) on the command line is visible to every user of this machine; put the value in a file and "
+            + "pass its path, or set \(environmentName)"
+    }
+
     var isCreatedDirectory: Bool { [.data, .work, .backups].contains(self) }
 
     /// Whether the value is a path, or may be one.

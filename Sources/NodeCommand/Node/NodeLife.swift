@@ -44,9 +44,9 @@ struct NodeLife {
         if let reason = node.breakdown {
             // Not even in good order: a disk that hangs, or a client that waits, must not keep a process alive that others
             // count on to be gone.
-            logger.critical("this node cannot go on", metadata: ["reason": "\(reason)"])
+            logger.critical("node is exiting after a fatal error", metadata: ["reason": "\(reason)"])
             // Either gives the log a second at most.
-            if format == .text { complain("\(node.name) stops: \(reason)") } else { StandardError.shared.finish() }
+            if format == .text { complain("\(node.name) stopped: \(reason)") } else { StandardError.shared.finish() }
             _exit(1)
         }
         await node.stop()
@@ -73,7 +73,8 @@ struct NodeLife {
             if isLeaving { _exit(128 + number) }
             isLeaving = true
             logger.info(
-                "\(number == SIGTERM ? "SIGTERM" : "SIGINT"): leaving; a second signal ends the process at once")
+                "received \(number == SIGTERM ? "SIGTERM" : "SIGINT"), shutting down gracefully; send it again to exit immediately"
+            )
             node.stopWaiting()
         }
     }

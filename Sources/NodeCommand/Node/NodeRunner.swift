@@ -37,7 +37,7 @@ struct NodeRunner {
     func run(_ warnings: [String]) async throws {
         let warnings = warnings + traceWarnings + [settings.clusterKey?.warning].compactMap(\.self)
         guard format == .json else {
-            for warning in warnings { complain("warning: \(warning)") }
+            for warning in warnings { sayWarning(warning) }
             return try await run()
         }
         // Who reads JSON gets nothing else from a node, also when it does not start.
@@ -45,7 +45,7 @@ struct NodeRunner {
         do {
             try await run()
         } catch {
-            logger.critical("this node does not run", metadata: ["reason": "\(error)"])
+            logger.critical("node failed to start", metadata: ["reason": "\(error)"])
             throw ExitCode((error as? CommandFailure)?.code ?? 1)
         }
     }
@@ -54,7 +54,7 @@ struct NodeRunner {
         let files = OpenFiles.raise()
         if settings.programs != nil, files.programs < settings.slots {
             logger.warning(
-                "fewer programs run at a time than there are slots",
+                "the open file limit allows fewer concurrent `exec` tasks than there are slots",
                 metadata: ["programs": "\(files.programs)", "reason": "\(OpenFiles.advice)"])
         }
         let seeds = settings.seeds.map { Seed(resolving: $0) }
@@ -76,7 +76,7 @@ struct NodeRunner {
             nested.open(DirectAPI(service: node.service, logger: logger))
         } catch {
             await outbound.shutdown()
-            throw error is Door.Refusal ? CommandFailure("this node does not start: \(error)", code: 78) : error
+            throw error is Door.Refusal ? CommandFailure("cannot start the node: \(error)", code: 78) : error
         }
         backups.connect(to: node.service)
         // Mails stay private even in a work directory that others may read. The `email` handler reports a failure to create it.
@@ -136,7 +136,7 @@ struct NodeRunner {
         guard settings.peer.isWildcard else { return settings.peer.host }
         let common = (settings.registry.map { [Address(host: $0.host, port: $0.port)] } ?? []) + settings.seeds
         let found = try await OwnAddress.find(common, only4: settings.peer.host == "0.0.0.0")
-        logger.info("others reach this node here", metadata: ["host": "\(found)"])
+        logger.info("detected the address to advertise", metadata: ["host": "\(found)"])
         return found
     }
 
@@ -157,7 +157,7 @@ struct NodeRunner {
         if let https { configuration.certificate = { https.state } }
         configuration.logLoss = { StandardError.shared.loss }
         configuration.whenEnded = traces?.take
-        configuration.fileAge = settings.keepFiles == 0 ? nil : .seconds(86_400 * settings.keepFiles)
+        configuration.fileAge = settings.keepFiles == .zero ? nil : settings.keepFiles
         configuration.registerBytes = settings.registerBytes
         configuration.usesIOUring = settings.usesIOUring
         configuration.grafana = settings.grafana

@@ -79,8 +79,8 @@ struct NodeSettings: Equatable, Sendable {
     var programs: String?
     /// The folder of the secrets that tasks may name. Nil: none.
     var secrets: SecretFolder?
-    /// Days; 0: for ever.
-    var keepFiles: Int
+    /// Zero keeps files forever.
+    var keepFiles: Duration
     /// What the register of ended tasks may take: 0, or 1 MiB to 64 GiB. 256 MiB
     var registerBytes: Int
     /// Whether the journal may use io_uring. `yes`
@@ -103,6 +103,9 @@ struct NodeSettings: Equatable, Sendable {
     static let maxQueuedRange = 1...100_000_000
     static let maxQueuedBytesRange = 65_536...(1 << 40)
     static let copiesRange = 1...Limits.copies
+    static let archiveSizeRange = (1 << 20)...(64 << 30)
+    static let day = Duration.seconds(86_400)
+    static let fileRetentionRange = Duration.seconds(3600)...(day * 36_500)
 }
 
 extension NodeSettings {
@@ -114,7 +117,7 @@ extension NodeSettings {
         readOnly =
             reader.isSaid(.readOnly) ? reader.listening(.readOnly, standard: Address(host: "127.0.0.1", port: 0)) : nil
         (httpCertificate, httpCertificateKey) = reader.certificate()
-        publicURL = reader.list(.publicURL, "http://HOST or https://HOST, with a port if it is not the usual one") {
+        publicURL = reader.list(.publicURL, "URLs in the form https://HOST[:PORT] or http://HOST[:PORT]") {
             WebSite($0)
         }
         peer = reader.listening(.peer, standard: Address(host: "127.0.0.1", port: 9000))
@@ -124,20 +127,21 @@ extension NodeSettings {
         work = reader.folder(.work, standard: data + "/work")
         backups = reader.folder(.backups, standard: data + "/backups")
         (registryFile, registry) = reader.registry()
-        seeds = reader.list(.seeds, "HOST:PORT") { Address($0).flatMap { $0.port > 0 ? $0 : nil } }
-        cluster = reader.value(.cluster, standard: "default", "1 to 63 of a-z 0-9 . _ -, the first a letter or digit") {
+        seeds = reader.list(.seeds, "HOST:PORT addresses") { Address($0).flatMap { $0.port > 0 ? $0 : nil } }
+        cluster = reader.value(.cluster, standard: "default", "a name (\(SettingReader.nameRule))") {
             NodeName.isValid($0) ? $0 : nil
         }
         clusterKey = reader.clusterKey()
         isOpen = reader.yesOrNo(.open)
         let standardSlots = min(max(2 * processors, Limits.slots.lowerBound), Limits.slots.upperBound)
         slots = reader.number(.slots, standard: standardSlots, in: Limits.slots)
-        queues = reader.list(.queues, "names of queues (1 to 63 of a-z 0-9 . _ -, the first a letter or digit)") {
+        queues = reader.list(.queues, "queue names (\(SettingReader.nameRule))") {
             NodeName.isValid($0) ? $0 : nil
         }
         if queues.count > Limits.queuesOfWorker {
             reader.complain(
-                "--queues names \(queues.count) queues: a node takes all, or \(Limits.queuesOfWorker) at most")
+                "--queues lists \(queues.count) queues; list at most \(Limits.queuesOfWorker), or omit it to run all queues"
+            )
         }
         sync = reader.sync()
         usesIOUring = !reader.isSaid(.ioUring) || reader.yesOrNo(.ioUring)
@@ -145,22 +149,21 @@ extension NodeSettings {
         minCopies = reader.number(.minCopies, standard: 1, in: 1...copies)
         onSplit = reader.word(.onSplit, standard: .survive)
         maxQueued = reader.number(.maxQueued, standard: 1_000_000, in: Self.maxQueuedRange)
-        maxQueuedBytes = reader.number(.maxQueuedBytes, standard: 1 << 30, in: Self.maxQueuedBytesRange)
+        maxQueuedBytes = reader.size(.maxQueuedBytes, standard: 1 << 30, in: Self.maxQueuedBytesRange)
         tokens = reader.word(.tokens, standard: .auto)
         outbound = reader.word(.outbound, standard: .private)
         (callbackSecretsFile, callbackSecrets) = reader.secrets()
         (mailServerFile, mailServer) = reader.mailServer()
         programs = reader.programs()
         secrets = reader.secretFolder(outside: work)
-        keepFiles = reader.number(.keepFiles, standard: 30, in: 0...36_500)
-        registerBytes = reader.value(.registerBytes, standard: 256 << 20, "0, or bytes from 1M to 64G, such as 256M") {
-            let shift = ["K": 10, "M": 20, "G": 30][$0.suffix(1)] ?? 0
-            guard let count = Int($0.dropLast(shift > 0 ? 1 : 0)), (0...(64 << 30) >> shift).contains(count) else {
-                return nil
+        keepFiles = reader.value(.keepFiles, standard: Self.day * 30, "0 or a duration from 1h to 36500d, such as 7d") {
+            text in
+            Duration(argument: text, bareUnit: Self.day).flatMap {
+                $0 == .zero || Self.fileRetentionRange.contains($0) ? $0 : nil
             }
-            return count == 0 || count << shift >= 1 << 20 ? count << shift : nil
         }
-        grafana = reader.value(.grafana, standard: nil, "a URL that begins with http:// or https://") {
+        registerBytes = reader.size(.registerBytes, standard: 256 << 20, in: Self.archiveSizeRange, allowsZero: true)
+        grafana = reader.value(.grafana, standard: nil, "a URL that starts with http:// or https://") {
             text -> String?? in
             text.hasPrefix("http://") || text.hasPrefix("https://") ? .some(text) : .none
         }
@@ -179,18 +182,18 @@ extension NodeSettings {
         let listeners: [(NodeSetting, Address?)] = [(.http, http), (.readOnly, readOnly), (.peer, peer)]
         for (place, (setting, address)) in listeners.enumerated() {
             guard let address, let other = listeners[..<place].first(where: { $0.1 == address }) else { continue }
-            reader.complain("\(other.0.flag) and \(setting.flag) are both \(address): two listeners need two ports")
+            reader.complain("\(other.0.flag) and \(setting.flag) are both \(address); use different ports")
         }
         for (setting, address) in [(NodeSetting.peer, peer), (.gossip, gossip)]
         where address.isWildcard && !reader.isSaid(.advertise) {
             reader.complain(
-                "\(setting.flag) \(address) listens everywhere, which others cannot connect to: say --advertise HOST too, or "
-                    + "--advertise auto"
-            )
+                "\(setting.flag) \(address) is a wildcard address, which other nodes cannot connect to; add --advertise IP "
+                    + "or --advertise auto")
             break
         }
         if advertise == "0.0.0.0" || advertise == "::", reader.isSaid(.advertise) {
-            reader.complain("--advertise \(advertise) is no address that others can connect to")
+            reader.complain(
+                "--advertise \(advertise) is a wildcard address; use an address that other nodes can connect to")
         }
         if !reader.problems.isEmpty { throw SettingsError(problems: reader.problems) }
     }
@@ -224,7 +227,7 @@ extension NodeSettings {
             case .copies: (setting, String(copies))
             case .minCopies: (setting, String(minCopies))
             case .maxQueued: (setting, String(maxQueued))
-            case .maxQueuedBytes: (setting, String(maxQueuedBytes))
+            case .maxQueuedBytes: (setting, ByteSize.text(maxQueuedBytes))
             case .onSplit: (setting, onSplit.rawValue)
             case .tokens: (setting, tokens.rawValue)
             case .outbound: (setting, outbound.rawValue)
@@ -233,8 +236,8 @@ extension NodeSettings {
             case .smtp: (setting, mailServerFile ?? mailServer?.description ?? "-")
             case .programs: (setting, programs ?? "-")
             case .secrets: (setting, secrets?.path ?? "-")
-            case .keepFiles: (setting, String(keepFiles))
-            case .registerBytes: (setting, String(registerBytes))
+            case .keepFiles: (setting, keepFiles.argumentText)
+            case .registerBytes: (setting, ByteSize.text(registerBytes))
             case .grafana: (setting, grafana ?? "-")
             case .metricsQueues: (setting, String(metricsQueues))
             case .logLevel: (setting, logLevel.rawValue)

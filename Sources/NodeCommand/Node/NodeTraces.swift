@@ -23,7 +23,7 @@ struct NodeTraces {
         do throws(SystemError) {
             return (NodeTraces(settings, node, logger, try HTTPClient(name: "apus-traces")), warnings)
         } catch {
-            return (nil, warnings + ["no traces are sent: \(error)"])
+            return (nil, warnings + ["tracing is disabled: \(error)"])
         }
     }
 

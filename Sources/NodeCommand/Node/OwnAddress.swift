@@ -27,8 +27,8 @@ enum OwnAddress {
             // Names of containers are known when these run.
             guard .now < deadline else {
                 throw CommandFailure(
-                    "--advertise auto: this machine has the addresses \(own.joined(separator: ", ")), and no host of the "
-                        + "registry or the seeds is known to tell which of them others reach: say it")
+                    "--advertise auto: cannot choose among the addresses \(own.joined(separator: ", ")), because neither the "
+                        + "Redis host nor a seed can be resolved and routed to; pass --advertise IP")
             }
             try await Task.sleep(for: pause)
         }

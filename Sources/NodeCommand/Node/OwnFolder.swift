@@ -33,7 +33,7 @@ struct OwnFolder {
                 guard let used = try StoredNode.lastUse(of: DiskVolume(path)), used.cluster == cluster else { continue }
                 known.append((used.node, path, used.view))
             } catch {
-                warnings.append("the folder \(path) is left out: \(error)")
+                warnings.append("skipping the data directory \(path): \(error)")
             }
         }
         for (name, path, _) in known.sorted(by: { $0.view > $1.view }) {

@@ -22,7 +22,7 @@ struct SeedWatch {
     func run(after first: [Seed]) async {
         guard first.contains(where: { !isNumericHost($0.name.host) }) else { return }
         for seed in first where seed.addresses.isEmpty {
-            logger.warning("seed \(seed.name): the host is not known yet; it is looked up again")
+            logger.warning("cannot resolve seed \(seed.name) yet; retrying")
         }
         var known = first
         while !Task.isCancelled, await node.service.unreadiness() != nil {

@@ -13,6 +13,14 @@ enum SettingOrigin: Hashable, Sendable, CustomStringConvertible {
         case .flag(let flag): flag
         }
     }
+
+    /// Whether both are flags, both are environment variables, or both are lines of the file.
+    func isSameSource(as other: SettingOrigin) -> Bool {
+        switch (self, other) {
+        case (.file, .file), (.environment, .environment), (.flag, .flag): true
+        default: false
+        }
+    }
 }
 
 /// Why a node does not start: everything that is wrong with its settings, not only the first.
@@ -23,7 +31,7 @@ struct SettingsError: Error, Equatable, CustomStringConvertible {
         let text =
             problems.count == 1
             ? problems[0]
-            : "\(problems.count) settings are wrong:\n" + problems.map { "  " + $0 }.joined(separator: "\n")
+            : "\(problems.count) problems:\n" + problems.map { "  " + $0 }.joined(separator: "\n")
         // Problems quote what was said, and a cluster key may stand in the wrong place.
         return text.replacing(/apuskey_[A-Za-z0-9_-]+/, with: "apuskey_***")
     }

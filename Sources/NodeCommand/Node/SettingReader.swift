@@ -13,6 +13,8 @@ struct SettingReader {
     private let sources: SettingSources
     private(set) var problems: [String]
 
+    static let nameRule = "1 to 63 characters from a-z 0-9 . _ -, starting with a letter or digit"
+
     init(_ sources: SettingSources) {
         self.sources = sources
         problems = sources.problems
@@ -28,13 +30,13 @@ struct SettingReader {
     ) -> Value {
         guard let said = sources.values[setting] else { return standard }
         if let value = parse(said.text) { return value }
-        complain("\(said.origin): `\(said.text)` is not \(expected)")
+        complain("\(said.origin): invalid value `\(said.text)`; expected \(expected)")
         return standard
     }
 
     mutating func name() -> NodeName {
         guard let standard = NodeName("node-1") else { preconditionFailure("node-1 is a name") }
-        return value(.name, standard: standard, "a name: 1 to 63 of a-z 0-9 . _ -, the first a letter or digit") {
+        return value(.name, standard: standard, "a name (\(Self.nameRule))") {
             NodeName($0)
         }
     }
@@ -45,9 +47,18 @@ struct SettingReader {
         }
     }
 
+    mutating func size(_ setting: NodeSetting, standard: Int, in range: ClosedRange<Int>, allowsZero: Bool = false)
+        -> Int
+    {
+        let expected = "a size from \(ByteSize.text(range.lowerBound)) to \(ByteSize.text(range.upperBound))"
+        return value(setting, standard: standard, allowsZero ? "0 or " + expected : expected) { text in
+            ByteSize.parse(text).flatMap { range.contains($0) || allowsZero && $0 == 0 ? $0 : nil }
+        }
+    }
+
     /// An address to listen on: `localhost` or digits, and a port.
     mutating func listening(_ setting: NodeSetting, standard: Address) -> Address {
-        value(setting, standard: standard, "HOST:PORT with a numeric host (127.0.0.1:8000, [::1]:8000)") { text in
+        value(setting, standard: standard, "IP:PORT, such as 127.0.0.1:8000 or [::1]:8000") { text in
             guard let address = Address(text), address.port > 0 else { return nil }
             if address.host == "localhost" { return Address(host: "127.0.0.1", port: address.port) }
             return isNumericHost(address.host) ? address : nil
@@ -55,7 +66,7 @@ struct SettingReader {
     }
 
     mutating func advertised(standard: String) -> String {
-        value(.advertise, standard: standard, "a numeric address, such as 10.0.0.7, or auto") {
+        value(.advertise, standard: standard, "an IP address such as 10.0.0.7, or `auto`") {
             isNumericHost($0) || $0 == OwnAddress.automatic ? $0 : nil
         }
     }
@@ -68,13 +79,13 @@ struct SettingReader {
     mutating func programs() -> String? {
         guard let said = sources.values[.programs] else { return nil }
         guard let path = realpath(said.text, nil) else {
-            complain("\(said.origin): there is no folder \"\(said.text)\"")
+            complain("\(said.origin): directory `\(said.text)` does not exist")
             return nil
         }
         defer { free(path) }
         var status = stat()
         guard stat(path, &status) == 0, status.st_mode & S_IFMT == S_IFDIR else {
-            complain("\(said.origin): \"\(said.text)\" is no folder")
+            complain("\(said.origin): `\(said.text)` is not a directory")
             return nil
         }
         return String(cString: path)
@@ -100,7 +111,7 @@ struct SettingReader {
     @discardableResult mutating func isKept(_ path: String?, from origin: String, outside work: String) -> Bool {
         guard let path, Self.resolved(path).starts(with: Self.resolved(work)) else { return true }
         complain(
-            "\(origin): \"\(path)\" is in the work folder, whose files any task can read: move it, or choose another --work"
+            "\(origin): `\(path)` is inside the work directory, which any task can read; move it or change --work"
         )
         return false
     }
@@ -122,7 +133,7 @@ struct SettingReader {
         do throws(SettingFile.Unreadable) {
             return String(decoding: try SettingFile.bytes(at: said.text), as: UTF8.self)
         } catch {
-            complain("\(said.origin): `\(said.text)` cannot be read: expected \(expected) (\(error))")
+            complain("\(said.origin): cannot read `\(said.text)` (\(error)); expected \(expected)")
             return nil
         }
     }
@@ -136,12 +147,13 @@ struct SettingReader {
             let text = try file.map { String(decoding: try WatchedFiles(paths: [$0]).read()[0], as: UTF8.self).trimmed }
             let url = try RedisURL(text ?? said.text)
             for (name, path) in url.tls?.files ?? [] where access(path, R_OK) != 0 {
-                complain("\(said.origin): the file \"\(path)\" of `\(name)` cannot be read")
+                complain("\(said.origin): cannot read the `\(name)` file `\(path)`")
             }
             return (file, url)
         } catch {
-            let other = file == nil && !said.text.contains("://") ? ", or a file that has it" : ""
-            complain("\(said.origin): \(file.map { "`\($0)`, " } ?? "")\(error)\(other)")
+            let other =
+                file == nil && !said.text.contains("://") ? " (or the path of a file that contains the URL)" : ""
+            complain("\(said.origin): \(file.map { "`\($0)`: " } ?? "")\(error)\(other)")
             return (file, nil)
         }
     }
@@ -151,13 +163,13 @@ struct SettingReader {
         let paths = [NodeSetting.httpCertificate, .httpCertificateKey].map { setting -> String? in
             guard let said = sources.values[setting], !said.text.isEmpty else { return nil }
             guard !said.text.contains("-----BEGIN") else {
-                complain("\(said.origin): expected the name of a file, and not what is in it")
+                complain("\(said.origin): expected the path of a PEM file, not its contents")
                 return nil
             }
             return said.text
         }
         if paths[0] == nil, paths[1] != nil {
-            complain("\(NodeSetting.httpCertificateKey.flag) needs \(NodeSetting.httpCertificate.flag) FILE")
+            complain("\(NodeSetting.httpCertificateKey.flag) requires \(NodeSetting.httpCertificate.flag)")
         }
         return (paths[0], paths[1] ?? paths[0])
     }
@@ -167,18 +179,16 @@ struct SettingReader {
         guard let said = sources.values[.callbackSecrets], !said.text.isEmpty else { return (nil, nil) }
         let isSecret = said.text.hasPrefix(WebhookSecrets.prefix)
         if isSecret, case .flag = said.origin {
-            complain(
-                "\(said.origin): every user of the machine can read what a command is called with: give the name of a file, or "
-                    + "\(NodeSetting.callbackSecrets.environmentName)")
+            complain(NodeSetting.callbackSecrets.secretInFlag("a secret", at: said.origin))
             return (nil, nil)
         }
         let file = isSecret ? nil : said.text
-        let text = isSecret ? said.text : self.file(said, expected: "a file with a secret a line (whsec_...)")
+        let text = isSecret ? said.text : self.file(said, expected: "a file with one secret (whsec_...) per line")
         guard let text else { return (file, nil) }
         do throws(WebhookSecrets.Invalid) {
             return (file, try WebhookSecrets(text))
         } catch {
-            complain("\(said.origin): \(file.map { "`\($0)`, " } ?? "")\(error)")
+            complain("\(said.origin): \(file.map { "`\($0)`: " } ?? "")\(error)")
             return (file, nil)
         }
     }
@@ -187,22 +197,21 @@ struct SettingReader {
     mutating func mailServer() -> (file: String?, server: MailServer?) {
         guard let said = sources.values[.smtp], !said.text.isEmpty else { return (nil, nil) }
         let isAddress = said.text.hasPrefix("smtp:") || said.text.hasPrefix("smtps:")
-        let text = isAddress ? said.text : self.file(said, expected: "smtp://HOST:PORT, or a file that has it")
+        let text =
+            isAddress ? said.text : self.file(said, expected: "smtp://HOST:PORT, or a file that contains the URL")
         let file = isAddress ? nil : said.text
         guard let text else { return (file, nil) }
         do throws(MailServer.Invalid) {
             let server = try MailServer(text)
             if isAddress, server.hasPassword, case .flag = said.origin {
-                complain(
-                    "\(said.origin): every user of the machine can read what a command is called with: give the name of a "
-                        + "file that has the address, or \(NodeSetting.smtp.environmentName)")
+                complain(NodeSetting.smtp.secretInFlag("a password", at: said.origin))
             }
             if let certificates = server.unreadableCertificates {
-                complain("\(said.origin): the file \"\(certificates)\" of `ca` cannot be read")
+                complain("\(said.origin): cannot read the `ca` file `\(certificates)`")
             }
             return (file, server)
         } catch {
-            complain("\(said.origin): \(file.map { "`\($0)`, " } ?? "")\(error)")
+            complain("\(said.origin): \(file.map { "`\($0)`: " } ?? "")\(error)")
             return (file, nil)
         }
     }
@@ -228,7 +237,7 @@ struct SettingReader {
 
     /// Values between commas; an empty text is an empty list.
     mutating func list<Value>(_ setting: NodeSetting, _ expected: String, _ parse: (String) -> Value?) -> [Value] {
-        value(setting, standard: [], "a list of \(expected), separated by commas") { text in
+        value(setting, standard: [], "a comma-separated list of \(expected)") { text in
             var values: [Value] = []
             for part in text.split(separator: ",") {
                 guard let value = parse(part.trimmed) else { return nil }

@@ -14,14 +14,18 @@ struct SettingSources: Sendable {
     private(set) var warnings: [String] = []
     let configPath: String?
 
+    /// - Parameter aliases: flags that were given under their former names.
     init(
-        flags: [NodeSetting: String] = [:], environment: [String: String] = [:],
+        flags: [NodeSetting: String] = [:], aliases: [NodeSetting: String] = [:], environment: [String: String] = [:],
         file: (path: String, text: String)? = nil
     ) {
         configPath = file?.path
         let entries = file.map { read($0.text, path: $0.path) } ?? []
         read(environment)
-        for (setting, text) in flags { values[setting] = (text, .flag(setting.flag)) }
+        for setting in NodeSetting.allCases {
+            if let text = aliases[setting] { set(setting, to: text, from: .flag(setting.releasedFlag)) }
+            if let text = flags[setting] { set(setting, to: text, from: .flag(setting.flag)) }
+        }
         for setting in NodeSetting.allCases where setting.isPath {
             guard let (text, origin) = values[setting] else { continue }
             let path = expandingHome(in: text, from: origin, home: environment["HOME"])
@@ -31,24 +35,36 @@ struct SettingSources: Sendable {
             if literal != path { checkLiteralDirectory(literal, insteadOf: path, of: setting, from: origin) }
         }
         // Dropped: `SettingReader` tells what is wrong with the address.
-        if let text = flags[.registry], (try? RedisURL(text))?.password != nil {
-            warnings.append(
-                "\(NodeSetting.registry.flag) has a password, and every user of the machine can read what a command is called "
-                    + "with: give the name of a file that has the address, or \(NodeSetting.registry.environmentName)")
+        if let redis = values[.registry], case .flag = redis.origin, (try? RedisURL(redis.text))?.password != nil {
+            warnings.append(NodeSetting.registry.secretInFlag("a password", at: redis.origin))
         }
+    }
+
+    /// Sources are read in ascending precedence, so a value replaces the one from an earlier source. Within one source,
+    /// a setting and its alias must agree.
+    private mutating func set(_ setting: NodeSetting, to text: String, from origin: SettingOrigin) {
+        if let earlier = values[setting], earlier.origin.isSameSource(as: origin), earlier.text != text {
+            // The values are not quoted, since they may be secrets.
+            problems.append(
+                "\(earlier.origin) and \(origin) set `\(setting.key)` to different values; `\(setting.releasedKey)` is an "
+                    + "alias of `\(setting.key)`, so remove one of them")
+        }
+        values[setting] = (text, origin)
     }
 
     private mutating func read(_ text: String, path: String) -> [ConfigFile.Entry] {
         var entries: [ConfigFile.Entry] = []
+        var lineNumbers: [String: Int] = [:]  // Bound: the names of the settings.
         for (index, line) in text.fileLines.enumerated() {
             let origin = SettingOrigin.file(path: path, line: index + 1)
             do {
                 guard let entry = try ConfigFile.parse(line: line) else { continue }
-                if case .file(_, let first)? = values[entry.setting]?.origin {
-                    problems.append("\(origin): `\(entry.setting.key)` was already set in line \(first)")
+                if let first = lineNumbers[entry.key] {
+                    problems.append("\(origin): `\(entry.key)` is already set on line \(first)")
                     continue
                 }
-                values[entry.setting] = (entry.value, origin)
+                lineNumbers[entry.key] = index + 1
+                set(entry.setting, to: entry.value, from: origin)
                 entries.append(entry)
             } catch {
                 problems.append("\(origin): \(error)")
@@ -61,11 +77,11 @@ struct SettingSources: Sendable {
     private mutating func expandingHome(in path: String, from origin: SettingOrigin, home: String?) -> String {
         guard path.hasPrefix("~") else { return path }
         if path != "~", !path.hasPrefix("~/") {
-            problems.append("\(origin): only `~/` is expanded, not `~USER`: write out the path")
+            problems.append("\(origin): only `~/` is expanded, not `~USER`; write the full path")
         } else if let home, !home.isEmpty {
             return home + path.dropFirst()
         } else {
-            problems.append("\(origin): `~` cannot be expanded, because HOME is not set: write out the path")
+            problems.append("\(origin): cannot expand `~` because HOME is not set; write the full path")
         }
         return path
     }
@@ -78,14 +94,16 @@ struct SettingSources: Sendable {
         guard setting.isCreatedDirectory, files.fileExists(atPath: literal) else { return }
         let absolute = literal.hasPrefix("/") ? literal : files.currentDirectoryPath + "/" + literal
         let advice =
-            "\(origin): `\(setting.key)` means `\(path)`, but an earlier version took the text literally and used "
-            + "`\(absolute)`"
-        guard setting == .data else { return warnings.append(advice + ": move its files, and remove it") }
+            "\(origin): `\(setting.key)` resolves to `\(path)`, but an earlier version of Apus read the value literally and "
+            + "used `\(absolute)`"
+        guard setting == .data else {
+            return warnings.append(advice + "; move its files to the new path and delete it")
+        }
         // Dropped: a directory that cannot be listed is checked by itself. Nodes named `auto` use subdirectories.
         let children = ((try? files.contentsOfDirectory(atPath: literal)) ?? []).map { "\(literal)/\($0)" }
         guard ([literal] + children).contains(where: OwnFolder.isUsed) else { return }
         problems.append(
-            advice + ", which holds a journal. Move that directory to `\(path)`, or keep it with the line "
+            advice + ", which contains a journal; move that directory to `\(path)`, or keep using it with the line "
                 + "data = '\(absolute)'")
     }
 
@@ -94,17 +112,18 @@ struct SettingSources: Sendable {
             if NodeSetting.otherEnvironmentNames.contains(name) { continue }
             guard let setting = NodeSetting(environmentName: name) else {
                 if isOfKubernetes(name, environment[name] ?? "") { continue }
-                let known = NodeSetting.allCases.map(\.environmentName)
-                warnings.append("there is no setting `\(name)` (environment)" + Self.hint(name, among: known))
+                let known = NodeSetting.allCases.flatMap { [$0.environmentName, $0.releasedEnvironmentName] }
+                warnings.append("ignoring unknown environment variable `\(name)`" + Self.hint(name, among: known))
                 continue
             }
             let value = environment[name] ?? ""
             // `docker run --env-file` keeps quotes.
             if setting.isCreatedDirectory, value.hasPrefix("\"") || value.hasPrefix("'") {
                 problems.append(
-                    "\(name): the quotes would be part of the path `\(value)`: remove them, or give the absolute path")
+                    "\(name): the quotes in `\(value)` would become part of the path; remove them, or use an absolute path"
+                )
             }
-            values[setting] = (value, .environment(name))
+            set(setting, to: value, from: .environment(name))
         }
     }
 
@@ -116,7 +135,6 @@ struct SettingSources: Sendable {
     }
 
     static func hint(_ name: String, among known: [String]) -> String {
-        nearestName(to: name, among: known).map { "; did you mean `\($0)`?" } ?? "; known are: "
-            + known.joined(separator: ", ")
+        nearestName(to: name, among: known).map { "; did you mean `\($0)`?" } ?? "; see `apus node --help`"
     }
 }

@@ -25,14 +25,14 @@ struct WatchedFiles: Sendable {
     func read() throws(Unreadable) -> Contents {
         var contents = Contents()
         for path in paths {
-            guard Self.kind(of: path) != S_IFDIR else { throw Unreadable(description: "`\(path)` is a folder") }
+            guard Self.kind(of: path) != S_IFDIR else { throw Unreadable(description: "`\(path)` is a directory") }
             let bytes: [UInt8]?
             do {
                 bytes = try DurableFile.read(path, upTo: Self.mostBytes)
             } catch {
                 throw Unreadable(description: "\(error)")
             }
-            guard let bytes else { throw Unreadable(description: "there is no file `\(path)`") }
+            guard let bytes else { throw Unreadable(description: "file `\(path)` does not exist") }
             contents.append(bytes)
         }
         return contents

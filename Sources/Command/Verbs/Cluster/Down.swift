@@ -3,34 +3,41 @@ import Foundation
 
 struct Down: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Stops the nodes and the Redis that `up` started here.",
-        discussion: "Nodes are asked to leave (SIGTERM); one that has not after 30 s is killed. Logs and data stay.")
+        abstract: "Stop the local cluster.",
+        discussion: """
+            Stops the nodes and the Redis server that `up` started. Nodes get SIGTERM and are killed if they are still \
+            running after 30s. Logs and data are kept unless you pass --wipe.
+            """)
 
-    @Flag(help: "Removes logs and data too.")
+    @Flag(help: "Also delete logs and data. Backups are kept.")
     var wipe = false
+
+    @OptionGroup var output: LocalOutput
 
     private static let leaveLimit = Duration.seconds(30)
 
     func run() async throws {
         let home = ClusterFolder()
-        try await home.exclusively {
+        let state: ClusterState? = try await home.exclusively {
             guard var state = try home.load() else {
-                say("no cluster was started here (\(home.path))")
-                return
+                output.say("No local cluster in \(home.path).")
+                return nil
             }
             try await stopNodes(&state, home)
             try await stopRedis(&state, home)
             if wipe {
                 try remove(state, home)
-                say("removed logs and data in \(home.path)")
+                output.say("Deleted logs and data in \(home.path).")
             }
+            return state
         }
+        if output.json { try say(encoding: LocalClusterDocument(state, in: home)) }
     }
 
     private func stopNodes(_ state: inout ClusterState, _ home: ClusterFolder) async throws {
         let alive = state.nodes.filter { $0.process?.isAlive == true }
         if alive.isEmpty {
-            say("no node is running")
+            output.say("No nodes are running.")
             return
         }
         for node in alive {
@@ -44,15 +51,16 @@ struct Down: AsyncParsableCommand {
             let remaining = alive.filter { $0.process?.isAlive == true }.map(\.name)
             if remaining.isEmpty { return true }
             let seconds = Int((ContinuousClock.now - begin).components.seconds)
-            let isDue = seconds > 0 && (Terminal.output.isInteractive || seconds % 5 == 0)
-            if isDue { await progress.show("waiting for \(remaining.joined(separator: ", ")) to leave: \(seconds) s") }
+            if seconds > 0, !output.json {
+                await progress.show("Waiting for \(remaining.joined(separator: ", ")) to shut down (\(seconds)s)")
+            }
             return false
         }
         await progress.end()
         for var node in alive {
             guard let process = node.process else { continue }
             if process.isAlive {
-                say("\(node.name) did not leave within \(Self.leaveLimit.components.seconds) s: killed")
+                sayWarning("\(node.name) did not shut down within \(Self.leaveLimit.argumentText) and was killed")
                 process.signal(SIGKILL)
                 _ = try await process.awaitEnd(for: .seconds(5))
             }
@@ -61,7 +69,7 @@ struct Down: AsyncParsableCommand {
             state.update(node)
         }
         try home.save(state)
-        say("stopped \(alive.map(\.name).joined(separator: ", "))")
+        output.say("Stopped \(alive.map(\.name).joined(separator: ", ")).")
     }
 
     private func stopRedis(_ state: inout ClusterState, _ home: ClusterFolder) async throws {
@@ -73,7 +81,7 @@ struct Down: AsyncParsableCommand {
                 process.signal(SIGKILL)
                 _ = try await process.awaitEnd(for: .seconds(5))
             }
-            say("stopped Redis")
+            output.say("Stopped Redis.")
         }
         state.redis?.process = nil
         try home.save(state)

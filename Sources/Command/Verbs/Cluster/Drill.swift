@@ -5,22 +5,25 @@ import Foundation
 
 struct Drill: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract:
-            "Loads the local cluster, kills and pauses its nodes at random, and reports what became of the tasks.",
+        abstract: "Run a chaos test on the local cluster.",
         discussion: """
-            Only processes that `up` has started here are touched; at the end all of them run again. The tasks are `sleep`s, \
-            and stay in the cluster like any others. Ctrl-C ends the drill early, with its report.
-            Exit code: 1 if an accepted task is lost or has two outcomes, or a node has ended by itself; else 0.
+            Submits `sleep` tasks while killing and pausing nodes at random, then checks that every accepted task \
+            finished with exactly one result. The drill affects only nodes that `up` started, and restarts them at the \
+            end. Its tasks remain in the cluster. Press Ctrl-C to stop early and print the report.
+
+            Exits with 1 if a task was lost or has conflicting results, or if a node exited unexpectedly.
             """)
 
-    @Option(name: .customLong("for"), help: "How long: 60s, 2m.")
+    @Option(name: .customLong("for"), help: ArgumentHelp("How long to run, such as 60s or 2m.", valueName: "duration"))
     var duration = "60s"
 
-    @Option(help: "From one kill or pause to the next: 5s.")
+    @Option(help: ArgumentHelp("Time between faults.", valueName: "duration"))
     var killEvery = "5s"
 
-    @Option(help: "Draws the faults as another drill has drawn them. (default: any)")
+    @Option(help: "Random seed, to repeat the faults of an earlier drill. (default: random)")
     var seed: UInt64?
+
+    @OptionGroup var output: LocalOutput
 
     private static let readyLimit = Duration.seconds(60)
     /// How long nothing may end before what is left counts as lost.
@@ -33,23 +36,24 @@ struct Drill: AsyncParsableCommand {
         let state = try home.require()
         for node in state.nodes where node.condition != .running {
             throw CommandFailure(
-                "\(node.name) is not running (\(node.condition.text(at: .now))): `\(calledAs) up` starts it")
+                "\(node.name) is not running (\(node.condition.text(at: .now))); a drill needs all nodes, see `apus status`"
+            )
         }
         let client = ClusterClient(nodes: state.nodes.map(\.url))
         guard let cluster = try await Status.document(client) else {
-            throw CommandFailure("no node answers", code: 2)
+            throw CommandFailure("no node responded; see `apus status`", code: 2)
         }
         let slots = cluster.members.filter { $0.state == "alive" }.reduce(0) { $0 + $1.slots }
         let seed = seed ?? .random(in: 0...UInt64(UInt32.max))
-        say(
-            "drill of \(cluster.name): \(state.nodes.count) nodes with \(slots) slots, \(shown(length, digits: 0)), a fault "
-                + "every \(shown(interval)), --seed \(seed)")
+        output.say(
+            "Drill on cluster \(cluster.name) (\(counted(state.nodes.count, "node")), \(counted(slots, "slot"))): "
+                + "one fault every \(interval.argumentText) for \(length.argumentText), --seed \(seed)")
         let progress = Progress()
         let drill = DrillRun(
             DrillRun.Settings(seed: seed, interval: interval), home: home, nodes: state.nodes, slots: slots
-        ) { line in
+        ) { [json = output.json] line in
             await progress.end()
-            say(paragraph: line)
+            if json { sayToStandardError(line) } else { say(paragraph: line) }
         }
         try await work(drill, length, progress)
         try await drill.mend()
@@ -57,8 +61,11 @@ struct Drill: AsyncParsableCommand {
         try await LocalNodes(home: home).awaitReady(try home.require().nodes, within: Self.readyLimit) { _ in }
         let report = try await drill.finish(patience: Self.patience)
         await progress.end()
-        say("")
-        say(report.lines(terminal: .output))
+        if output.json {
+            try say(encoding: DrillDocument(report, seed: seed))
+        } else {
+            say([""] + report.lines(terminal: .output))
+        }
         if report.exitCode != 0 { throw ExitCode(report.exitCode) }
     }
 
@@ -70,12 +77,12 @@ struct Drill: AsyncParsableCommand {
                 if await !drill.isStopping { await drill.stop() } else { _exit(128 + number) }
             }
         }
-        let ticker = Task {
+        let ticker = Task { [json = output.json] in
             let begin = ContinuousClock.now
-            while !Task.isCancelled, Terminal.output.isInteractive {
+            while !Task.isCancelled, Terminal.output.isInteractive, !json {
                 let (accepted, ended) = await drill.progress
                 let seconds = shown(ContinuousClock.now - begin, digits: 0)
-                await progress.show("\(seconds.leftPadded(8))  \(accepted) accepted, \(ended) ended")
+                await progress.show("\(seconds.leftPadded(8))  \(accepted) accepted, \(ended) finished")
                 // Cancelled: the loop ends.
                 await Task.pause(for: .milliseconds(500))
             }
@@ -95,8 +102,8 @@ struct Drill: AsyncParsableCommand {
     private func time(_ text: String, _ option: String, in range: ClosedRange<Duration>) throws -> Duration {
         guard let duration = Duration(argument: text), range.contains(duration) else {
             throw CommandFailure(
-                "\(option) \(text): expected \(range.lowerBound.components.seconds)s to "
-                    + "\(range.upperBound.components.seconds)s, such as 500ms, 5s or 2m")
+                "\(option): invalid value `\(text)`; expected a duration from \(range.lowerBound.argumentText) to "
+                    + "\(range.upperBound.argumentText), such as 5s or 2m")
         }
         return duration
     }

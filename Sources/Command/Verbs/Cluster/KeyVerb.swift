@@ -6,30 +6,38 @@ import Foundation
 
 struct KeyVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "key", abstract: "Makes a cluster key, shows who has it, and has nodes without it refused.",
+        commandName: "key", abstract: "Manage the cluster key that authenticates nodes.",
         discussion: """
-            A new cluster: `apus key new > cluster-key`, and start each node with --cluster-key cluster-key. One that runs: \
-            restart its nodes so, one after the other, then `apus key require`. Another key: add it as a line of the file at \
-            all nodes, then remove the old line; `apus key status` says when that is safe.
+            New cluster: run `apus key new > cluster-key` and start every node with --cluster-key cluster-key.
+
+            Running cluster: restart the nodes one at a time with --cluster-key, then run `apus key require`.
+
+            Key rotation: add the new key as another line of the key file on every node. Remove the old line when \
+            `apus key status` says that it is safe.
             """,
         subcommands: [Show.self, New.self, Require.self, Relax.self], defaultSubcommand: Show.self)
 
     struct New: ParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Prints a new key. It asks no node.")
+        static let configuration = CommandConfiguration(
+            abstract: "Generate and print a key, without contacting a node.", aliases: ["create"])
 
-        func run() {
+        @Flag(help: "Print the key as JSON.")
+        var json = false
+
+        func run() throws {
             // A file that the shell has just made is readable for everybody.
             var output = stat()
             if fstat(STDOUT_FILENO, &output) == 0, output.st_mode & S_IFMT == S_IFREG, output.st_size == 0 {
                 fchmod(STDOUT_FILENO, 0o600)
             }
-            say(ClusterKey.random().line)
+            let key = ClusterKey.random().line
+            if json { try say(encoding: ["key": key]) } else { say(key) }
         }
     }
 
     struct Show: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "status", abstract: "Shows which members have which keys, and what is to be done next.")
+            commandName: "status", abstract: "Show which keys each node has, and the next step.")
 
         @OptionGroup var options: ChangeOptions
 
@@ -38,7 +46,7 @@ struct KeyVerb: AsyncParsableCommand {
                 .get, "/api/cluster/key", as: KeyDocument.self)
             var table = Table(columns: [.init(title: "node"), .init(title: "keys")])
             table.rows = document.members.map { member in
-                let keys = member.keys.map { $0.isEmpty ? "none" : $0.joined(separator: " ") } ?? "?"
+                let keys = member.keys.map { $0.isEmpty ? "none" : $0.joined(separator: " ") } ?? "unknown"
                 return [Table.Cell(member.name), Table.Cell(keys)]
             }
             let lines =
@@ -51,7 +59,7 @@ struct KeyVerb: AsyncParsableCommand {
 
     struct Require: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Has nodes without the key refused. It is refused itself while a member lacks the key.")
+            abstract: "Reject nodes without the cluster key.", discussion: "Fails if a current member lacks the key.")
 
         @OptionGroup var options: ChangeOptions
 
@@ -59,7 +67,7 @@ struct KeyVerb: AsyncParsableCommand {
     }
 
     struct Relax: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(abstract: "Lets nodes without the key in again.")
+        static let configuration = CommandConfiguration(abstract: "Accept nodes without the cluster key again.")
 
         @OptionGroup var options: ChangeOptions
 
@@ -75,6 +83,7 @@ struct KeyVerb: AsyncParsableCommand {
 
     private static func standing(_ document: KeyDocument) -> String {
         document.required
-            ? "sealed: only nodes with the cluster key are let in" : "open: nodes without a cluster key are let in"
+            ? "The cluster key is required: nodes without it are rejected."
+            : "The cluster key is not required: nodes without it can join."
     }
 }

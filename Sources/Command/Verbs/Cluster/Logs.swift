@@ -2,22 +2,24 @@ import ArgumentParser
 import Foundation
 
 struct Logs: ParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Shows the log of a local node.")
+    static let configuration = CommandConfiguration(abstract: "Show the log of a local node.")
 
-    @Argument(help: "Which: node-2, or 2.")
+    @Argument(help: "Node number or name: 2 or node-2.")
     var index: LocalNodeIndex
 
-    @Flag(name: [.customShort("f"), .long], help: "Goes on with what is written from now on.")
+    @Flag(name: [.customShort("f"), .long], help: "Keep printing new lines as they are written.")
     var follow = false
 
-    @Option(name: [.customShort("n"), .long], help: "How many lines of what is there.")
+    @Option(name: [.customShort("n"), .long], help: "Number of lines to show from the end of the log.")
     var lines = 100
 
     func run() throws {
         let home = ClusterFolder()
         let log = home.log(try home.require(index.number, in: home.require()))
-        guard lines >= 0 else { throw CommandFailure("--lines \(lines): expected 0 or more") }
-        guard FileManager.default.fileExists(atPath: log) else { throw CommandFailure("there is no log yet: \(log)") }
+        guard lines >= 0 else { throw CommandFailure("--lines: invalid value `\(lines)`; expected 0 or more") }
+        guard FileManager.default.fileExists(atPath: log) else {
+            throw CommandFailure("log file \(log) does not exist yet")
+        }
         // A reader that goes away (`| head`) ends this, too.
         signal(SIGPIPE, SIG_DFL)
         var tail = try LogTail(log, lines: lines)

@@ -3,15 +3,18 @@ import Foundation
 
 struct Pause: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Stops a local node in its tracks (SIGSTOP), as a long pause of its machine would.")
+        abstract: "Freeze a local node to simulate a hang (SIGSTOP).",
+        discussion: "To pause a queue, use `apus queues pause`.")
 
-    @Argument(help: "Which: node-2, or 2.")
+    @Argument(help: "Node number or name: 2 or node-2.")
     var index: LocalNodeIndex
+
+    @OptionGroup var output: LocalOutput
 
     func run() async throws {
         let node = try await LocalFaults(home: ClusterFolder()).pause(index.number)
-        say(
-            "paused \(node.name) (process \(node.process?.pid ?? 0), SIGSTOP); `\(calledAs) resume \(index)` lets it go on"
+        try output.report(
+            node, "Paused \(node.name) (PID \(node.process?.pid ?? 0)). Run `\(calledAs) resume \(index)` to resume it."
         )
     }
 }

@@ -5,22 +5,25 @@ import Foundation
 
 struct Recover: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Says what is missing of a cluster that has no majority, and goes on without it when told to.",
+        abstract: "Recover a cluster that has lost its quorum.",
         discussion: """
-            Without --yes it changes nothing. With --yes the nodes that are there go on, without the voters and the copies \
-            that are missing: say so only if those will not come back. While a majority is there, nothing has to be \
-            recovered, and it is refused. Tasks may wait all the same, if every node that has a copy of them is gone: \
-            --give-up goes on without those copies, with what other nodes still hold of an earlier time.
-            Exit code: 0 if nothing is to be done, or it was done; else 1.
+            Without --yes, this command only reports which nodes and tasks are missing. With --yes, the remaining nodes \
+            continue without them. Use --yes only if the missing nodes will not come back.
+
+            A cluster that has a quorum needs no recovery, but tasks can still be unavailable if every node with a \
+            replica of them is down. Use --give-up to abandon those replicas and continue from any older data that other \
+            nodes still hold.
+
+            Exits with 0 if recovery succeeded or was not needed, and with 1 otherwise.
             """)
 
-    @Flag(help: "Goes on without what is missing.")
+    @Flag(help: "Continue without the missing nodes.")
     var yes = false
 
-    @Flag(help: "Gives up tasks that wait since no copy of them is there, also while a majority is.")
+    @Flag(help: "Abandon tasks that have no reachable replica, even if the cluster has a quorum.")
     var giveUp = false
 
-    @Flag(help: "Prints the answer as it is.")
+    @Flag(help: "Print the API response as JSON.")
     var json = false
 
     @OptionGroup var client: ClientOptions
@@ -45,7 +48,7 @@ struct Recover: AsyncParsableCommand {
     /// The report of the node that would lose least: each knows only the copies of those that it reaches.
     private func best(_ nodes: ClusterClient) async throws -> (report: RecoveryDocument, body: [UInt8], url: String) {
         var found: [(report: RecoveryDocument, body: [UInt8], url: String)] = []
-        var failure = CommandFailure("no node answers; asked: \(nodes.nodes.joined(separator: ", "))", code: 2)
+        var failure = CommandFailure("no node responded; tried \(nodes.nodes.joined(separator: ", "))", code: 2)
         for node in nodes.nodes {
             do {
                 let answer = try await ClusterClient.send(.get, "/api/cluster/recovery", to: node, limit: .seconds(5))
@@ -70,52 +73,55 @@ struct RecoveryText {
     var report: RecoveryDocument
 
     var healthy: [String] {
-        let there = report.voters - report.missingVoters.count
-        return ["nothing to recover: \(there) of \(report.voters) voters are there, and \(report.majority) suffice"]
-            + report.lostLedgers.map { "  wait: " + away($0) }
-            + (report.lostLedgers.isEmpty
-                ? []
-                : [
-                    "If those nodes will not come back, `\(calledAs) recover --give-up --yes` goes on without their copies."
-                ])
+        let summary = "No recovery is needed: \(quorum)."
+        guard !report.lostLedgers.isEmpty else { return [summary] }
+        return [summary] + report.lostLedgers.map { "  Unavailable: " + unreachable($0) } + [
+            "If those nodes will not come back, run `\(calledAs) recover --give-up --yes` to continue without them."
+        ]
     }
 
     var lines: [String] {
-        missing + [""] + cost("goes on with", "gives up") + [
+        missing + [""] + cost("Would keep", "Would abandon") + [
             "",
-            "Should the missing nodes come back with their disks, the cluster goes on by itself, and nothing is given up:",
-            "wait for them if they may. Tasks that they hold of a ledger that was given up are taken in when they come back.",
-            "`\(calledAs) recover\(report.isNeeded ? "" : " --give-up") --yes` goes on without them.",
+            "Wait for the missing nodes if you can. If they return with their data, the cluster recovers by itself and",
+            "loses nothing. If they return after a forced recovery, the abandoned tasks that they hold are imported.",
+            "To continue without them, run `\(calledAs) recover\(report.isNeeded ? "" : " --give-up") --yes`.",
         ]
     }
 
     var done: [String] {
-        ["\(report.answeredBy) has begun view \(report.forcedView.map(String.init) ?? "?") without what is missing"]
-            + cost("went on with", "gave up")
+        let view = report.forcedView.map { " (membership view \($0))" } ?? ""
+        return ["Recovered: \(report.answeredBy) continues without the missing nodes\(view)."]
+            + cost("Kept", "Abandoned")
+    }
+
+    private var quorum: String {
+        let reachable = report.voters - report.missingVoters.count
+        return
+            "\(reachable) of \(counted(report.voters, "voting node")) reachable, \(report.majority) needed for a quorum"
     }
 
     private var missing: [String] {
-        let there = report.voters - report.missingVoters.count
-        let head =
-            "\(report.answeredBy), in view \(report.view): \(there) of \(report.voters) voters are there, "
-            + "\(report.majority) are needed for the cluster to decide by itself"
         let names = report.missingVoters.map { voter in
-            let remark = voter.hasOtherDisk ? " (it is here, with another disk than the one that voted)" : ""
-            return "  missing: \(voter.name)" + remark
+            "  Missing: \(voter.name)"
+                + (voter.hasOtherDisk ? " (running, but without its original data directory)" : "")
         }
-        return [head] + names
+        return ["\(report.answeredBy) reports \(quorum)."] + names
     }
 
-    private func cost(_ keeps: String, _ gives: String) -> [String] {
+    private func cost(_ keeps: String, _ abandons: String) -> [String] {
         let kept = report.keptLedgers.map { ledger in
-            "  \(keeps) tasks that \(ledger.founder) took (ledger \(ledger.id)): "
-                + "\(ledger.living.count) of \(ledger.replicas.count) copies, at \(ledger.living.joined(separator: ", "))"
+            "  \(keeps): \(tasks(of: ledger)), \(ledger.living.count) of \(counted(ledger.replicas.count, "replica")) "
+                + "reachable (\(ledger.living.joined(separator: ", ")))"
         }
-        return kept + report.lostLedgers.map { "  \(gives) " + away($0) }
+        return kept + report.lostLedgers.map { "  \(abandons): " + unreachable($0) }
     }
 
-    private func away(_ ledger: RecoveryDocument.Ledger) -> String {
-        "tasks that \(ledger.founder) took (ledger \(ledger.id)): no copy is here; there were \(ledger.replicas.count), at "
-            + ledger.replicas.joined(separator: ", ")
+    private func unreachable(_ ledger: RecoveryDocument.Ledger) -> String {
+        "\(tasks(of: ledger)), no replica reachable (stored on \(ledger.replicas.joined(separator: ", ")))"
+    }
+
+    private func tasks(of ledger: RecoveryDocument.Ledger) -> String {
+        "tasks submitted to \(ledger.founder) (ledger \(ledger.id))"
     }
 }

@@ -3,11 +3,13 @@ import Foundation
 
 struct Restart: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Asks a local node to leave (SIGTERM), then starts it again; one that is not running is just started."
-    )
+        abstract: "Restart a local node, or start a stopped one.",
+        discussion: "A running node gets SIGTERM and is killed if it is still running after 30s.")
 
-    @Argument(help: "Which: node-2, or 2.")
+    @Argument(help: "Node number or name: 2 or node-2.")
     var index: LocalNodeIndex
+
+    @OptionGroup var output: LocalOutput
 
     private static let leaveLimit = Duration.seconds(30)
     private static let readyLimit = Duration.seconds(60)
@@ -25,10 +27,11 @@ struct Restart: AsyncParsableCommand {
             try home.save(state)
 
             try nodes.mendPorts(of: &node, in: state, ports: .standard)
-            say(try await LocalRedis(home: home).ensure(in: &state))
+            output.say(try await LocalRedis(home: home).ensure(in: &state))
             try nodes.start(&node, in: state)
             state.update(node)
             try home.save(state)
+            let started = "Started \(node.name) (PID \(node.process?.pid ?? 0))"
             let begin = ContinuousClock.now
             let isAlone = 2 * state.nodes.count { $0.condition == .running } <= state.nodes.count
             do {
@@ -36,28 +39,26 @@ struct Restart: AsyncParsableCommand {
                 try await nodes.awaitReady([node], within: isAlone ? Self.aloneLimit : Self.readyLimit) { _ in }
             } catch  where isAlone && node.condition == .running {
                 guard let reason = await ClusterClient.unreadiness(node.url) else { throw error }
-                return say("started \(node.name) (process \(node.process?.pid ?? 0)); it is not ready: \(reason)")
+                return try output.report(node, "\(started), but it is not ready: \(reason)")
             }
-            say(
-                "started \(node.name) (process \(node.process?.pid ?? 0)), ready after \(shown(ContinuousClock.now - begin)): \(node.url)"
-            )
+            try output.report(node, "\(started), ready after \(shown(ContinuousClock.now - begin)): \(node.url)")
         }
     }
 
     private func leave(_ node: inout ClusterState.Node) async throws {
         guard let process = node.process, process.isAlive else {
-            say("\(node.name) was not running (\(node.condition.text(at: .now)))")
+            output.say("\(node.name) was not running (\(node.condition.text(at: .now))).")
             return
         }
         let begin = ContinuousClock.now
         process.signal(SIGTERM)
         process.signal(SIGCONT)
         if try await process.awaitEnd(for: Self.leaveLimit) {
-            say("\(node.name) left after \(shown(ContinuousClock.now - begin))")
+            output.say("Stopped \(node.name) in \(shown(ContinuousClock.now - begin)).")
         } else {
             process.signal(SIGKILL)
             _ = try await process.awaitEnd(for: .seconds(5))
-            say("\(node.name) did not leave within \(Self.leaveLimit.components.seconds) s: killed")
+            sayWarning("\(node.name) did not shut down within \(Self.leaveLimit.argumentText) and was killed")
         }
         node.lastAction = ClusterState.Action(kind: .stopped, at: .now)
     }

@@ -2,14 +2,17 @@ import ArgumentParser
 import Foundation
 
 struct Resume: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Lets a paused local node go on (SIGCONT).")
+    static let configuration = CommandConfiguration(
+        abstract: "Resume a paused local node (SIGCONT).", discussion: "To resume a queue, use `apus queues resume`.")
 
-    @Argument(help: "Which: node-2, or 2.")
+    @Argument(help: "Node number or name: 2 or node-2.")
     var index: LocalNodeIndex
+
+    @OptionGroup var output: LocalOutput
 
     func run() async throws {
         let (node, since) = try await LocalFaults(home: ClusterFolder()).resume(index.number)
         let pause = since.map { " after " + age(Date.now.timeIntervalSince($0)) } ?? ""
-        say("resumed \(node.name) (process \(node.process?.pid ?? 0), SIGCONT)\(pause)")
+        try output.report(node, "Resumed \(node.name) (PID \(node.process?.pid ?? 0))\(pause).")
     }
 }

@@ -5,16 +5,22 @@ import Foundation
 
 struct Status: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Shows the cluster as a living node sees it, within a second.",
-        discussion: "Exit code: 0 healthy, 1 degraded, 2 no node answers.")
+        abstract: "Show cluster health, tasks, nodes and alerts.",
+        discussion: """
+            Exits with 0 if the cluster is healthy, 1 if it is degraded, and 2 if no node responds. Alerts report \
+            application problems, such as a task type without a worker, and do not affect the exit code.
 
-    @Flag(help: "Shows it anew every second and whenever something happens, with what has happened last.")
+            In the table of nodes, BUSY is the number of slots in use, READY and UNFINISHED count the tasks that the node \
+            owns, STOLEN counts the tasks that it took from other nodes, and JOURNAL is the size of its journal on disk.
+            """)
+
+    @Flag(help: "Refresh continuously and list recent cluster events.")
     var watch = false
 
-    @Flag(help: "Prints the answer of `GET /api/cluster` as it is.")
+    @Flag(help: "Print the response of GET /api/cluster as JSON.")
     var json = false
 
-    @Flag(help: "All columns, however wide.")
+    @Flag(help: "Show all columns.")
     var wide = false
 
     @OptionGroup var client: ClientOptions
@@ -58,10 +64,10 @@ struct Status: AsyncParsableCommand {
         // Dropped: the report lacks only the name of a queue.
         async let queues = try? client.first("/api/queues") { $0.status == 200 }.document(as: QueuesDocument.self)
         // Dropped: an earlier version has no such route, and a token may not allow it.
-        async let troubles = try? client.first("/api/troubles") { _ in true }.document(as: TroublesDocument.self)
+        async let alerts = try? Alert.fetch(from: client)
         let cluster = try await document(client)
         return StatusReport(
-            cluster: cluster, queues: await queues, troubles: await troubles?.troubles ?? [], local: local)
+            cluster: cluster, queues: await queues, alerts: await alerts ?? [], local: local)
     }
 
     static func document(_ client: ClusterClient) async throws -> ClusterDocument? {
@@ -78,6 +84,9 @@ struct Status: AsyncParsableCommand {
     }
 
     private static func unreachable(_ client: ClusterClient) -> CommandFailure {
-        CommandFailure("no node answers; asked: \(client.nodes.joined(separator: ", "))", code: 2)
+        guard !client.nodes.isEmpty else {
+            return CommandFailure("no local nodes are running; run `apus up` to start them", code: 2)
+        }
+        return CommandFailure("no node responded; tried \(client.nodes.joined(separator: ", "))", code: 2)
     }
 }

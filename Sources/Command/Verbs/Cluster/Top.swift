@@ -3,23 +3,27 @@ import Foundation
 
 struct Top: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Shows what the cluster works at, live: by type of task, queue or node.",
-        discussion: "`?` lists the keys. It changes nothing unless it is called with --write.")
+        abstract: "Show live activity by task type, queue or node.",
+        discussion:
+            "Press ? for keyboard shortcuts and column descriptions. The view is read-only unless you pass --write.")
 
-    @Option(help: "type, queue or node. (default: type)")
+    @Option(help: "How to group the rows. (default: type)")
     var by: TopGrouping?
 
-    @Flag(help: "Prints one table, and ends: for scripts.")
+    @Flag(help: "Print the table once and exit.")
     var once = false
 
-    @Flag(help: "Lets you pause queues, and retry or cancel tasks.")
+    @Flag(help: "Print the table once as JSON and exit.")
+    var json = false
+
+    @Flag(help: "Allow pausing queues and retrying or cancelling tasks.")
     var write = false
 
     @OptionGroup var client: ClientOptions
 
     func run() async throws {
         let client = try self.client.watchClient()
-        if once || !Terminal.output.isInteractive { return try await printOnce(client) }
+        if once || json || !Terminal.output.isInteractive { return try await printOnce(client) }
         var run = TopRun(client: client, state: TopState(by ?? .type, mayWrite: write))
         try await run.run()
     }
@@ -32,6 +36,7 @@ struct Top: AsyncParsableCommand {
             try await Task.sleep(for: .seconds(1))
             history.add(try await TopMoment.fetch(client, at: 1))
         }
+        if json { return try say(encoding: TopDocument(history, by: by ?? .type)) }
         say(TopTable(history, by: by ?? .type).plain.lines(width: nil, terminal: .output))
     }
 }

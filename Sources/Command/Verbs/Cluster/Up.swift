@@ -5,47 +5,71 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
     static var configuration: CommandConfiguration {
         CommandConfiguration(
             commandName: "up",
-            abstract: "Starts N nodes and a Redis on this machine, grows to N, or starts again what does not run.",
+            abstract: "Start a local cluster, or add nodes to it.",
             discussion: """
-                Without N: 3 nodes, or as many as were started here before. What runs is left alone, and so is every process \
-                and every Redis that was not started here. Ports, logs, settings and process ids are kept in .cluster (or \
-                APUS_HOME), along with the nodes' data, so unfinished tasks resume after a stop or a kill. \
-                If redis-server is not installed, the nodes run without Redis.
+                Starts the nodes and a Redis server on this machine. Nodes that are already running are left alone, and \
+                stopped nodes are restarted. If redis-server is not installed, the nodes run without Redis.
+
+                Data, logs and settings are stored in .cluster (or APUS_HOME), so unfinished tasks survive a restart. \
+                The nodes also read the APUS_* environment variables; see `apus node --help` for all settings.
                 """)
     }
 
-    @Argument(help: "How many nodes (1...64).")
+    @Argument(help: "Number of nodes, from 1 to 64. (default: the current number, or 3)")
     var count: Int?
 
-    @Option(help: "HTTP port of node 1, or `auto`: the first free ones from 8000 up. (default: 8000, or as it was)")
+    @Option(
+        help: ArgumentHelp(
+            "HTTP port of the first node, or `auto` to use free ports from 8000 up. (default: the current ports, or 8000)",
+            valueName: "port"))
     var ports: String?
 
-    @Option(help: "Execution slots of the nodes that are started. (default: twice the number of processors)")
+    @Option(help: ArgumentHelp("Tasks that each node runs concurrently. (default: 2 per CPU core)", valueName: "n"))
     var slots: String?
 
-    @Option(help: "always, interval, interval:250ms or never: see `node --help`. (default: always)")
+    @Option(
+        help: ArgumentHelp(
+            "When to sync the journal to disk: always, interval, interval:250ms or never. (default: always)",
+            valueName: "policy"))
     var sync: String?
 
-    @Option(help: "Nodes that hold each task, 1...5; of a cluster that is new. (default: 2)")
-    var copies: String?
+    @Option(
+        help: ArgumentHelp("Nodes that store each task, from 1 to 5. New clusters only. (default: 2)", valueName: "n"))
+    var replicas: String?
 
-    @Option(help: "Open tasks that a node takes before it answers 503. (default: 1000000)")
+    @Option(
+        help: ArgumentHelp(
+            "Unfinished tasks per node before submissions are rejected with 503. (default: 1000000)", valueName: "n"))
     var maxQueued: String?
 
-    @Option(help: "About how many bytes of open tasks a node takes before it answers 503. (default: 1073741824)")
+    @Option(
+        help: ArgumentHelp(
+            "Approximate size of unfinished tasks per node before submissions are rejected with 503. (default: 1G)",
+            valueName: "size"))
     var maxQueuedBytes: String?
 
-    @Option(help: "survive or stop: see `node --help`. (default: survive)")
-    var onSplit: String?
+    @Option(
+        help: ArgumentHelp(
+            "What to do when the quorum is lost: survive or stop. (default: survive)", valueName: "policy"))
+    var onPartition: String?
 
-    @Option(help: "private, public or any: see `node --help`. (default: private)")
+    @Option(
+        help: ArgumentHelp(
+            "Addresses that `http` tasks and webhooks may connect to: public, private or any. (default: private)",
+            valueName: "scope"))
     var outbound: String?
 
-    @Option(help: "Cluster name, in a folder where no cluster is yet. (default: local- and four digits of its own)")
+    @Option(help: ArgumentHelp("Cluster name. New clusters only. (default: local-XXXX)", valueName: "name"))
     var cluster: String?
 
-    @Flag(name: .customLong("private"), help: "Keeps other users of this machine out; of a cluster that is new.")
+    @Flag(
+        name: .customLong("private"),
+        help: "Require authentication, to keep other users of this machine out. New clusters only.")
     var isPrivate = false
+
+    @OptionGroup var output: LocalOutput
+
+    @OptionGroup(title: "Aliases") var aliases: UpAliasOptions
 
     /// How many nodes one machine is asked to run.
     private static var countRange: ClosedRange<Int> { 1...64 }
@@ -57,26 +81,31 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         get throws {
             guard let ports else { return nil }
             guard let choice = PortChoice(argument: ports) else {
-                throw CommandFailure("--ports \(ports): expected `auto`, or a port from 1024 to 64999")
+                throw CommandFailure("--ports: invalid value `\(ports)`; expected `auto` or a port from 1024 to 64999")
             }
             return choice
         }
     }
 
-    /// Settings for the nodes, checked here so that the mistake is told once and not in N logs.
-    private var nodeSettings: [String: String] {
+    /// The settings to save and pass to the nodes. They are validated here, so that a mistake is reported once instead of
+    /// in every node's log.
+    ///
+    /// Names and values are in the form that released versions accept, since one of those may start the nodes.
+    var nodeSettings: [String: String] {
         get throws {
-            let said: [NodeSetting: String?] = [
-                .slots: slots, .sync: sync, .copies: copies, .maxQueued: maxQueued,
-                .maxQueuedBytes: maxQueuedBytes, .onSplit: onSplit, .outbound: outbound,
+            let options: [NodeSetting: String?] = [
+                .slots: slots, .sync: sync, .copies: replicas, .maxQueued: maxQueued,
+                .maxQueuedBytes: maxQueuedBytes, .onSplit: onPartition, .outbound: outbound,
             ]
-            let flags = said.compactMapValues { $0 }
+            let flags = options.compactMapValues { $0 }
             do {
-                try Validator.validate(flags)
+                try Validator.validate(flags, aliases: aliases.flags)
             } catch {
                 throw CommandFailure("\(error)")
             }
-            return Dictionary(uniqueKeysWithValues: flags.map { ($0.key.key, $0.value) })
+            var settings = flags.merging(aliases.flags) { $1 }
+            if let bytes = maxQueuedBytes.flatMap(ByteSize.parse) { settings[.maxQueuedBytes] = String(bytes) }
+            return Dictionary(uniqueKeysWithValues: settings.map { ($0.key.releasedKey, $0.value) })
         }
     }
 
@@ -84,6 +113,8 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let home = ClusterFolder()
         let state = try await home.exclusively { try await start(home) }
         try await awaitHealth(state)
+        if output.json { return try say(encoding: LocalClusterDocument(state, in: home)) }
+        say("")
         try await Status.printOnce(ClusterClient(nodes: state.nodes.map(\.url)), local: state)
     }
 
@@ -102,29 +133,33 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let wanted = count ?? (state.nodes.isEmpty ? 3 : state.nodes.count)
         guard Self.countRange.contains(wanted) else {
             throw CommandFailure(
-                "\(wanted) nodes: expected \(Self.countRange.lowerBound) to \(Self.countRange.upperBound)")
+                "invalid number of nodes `\(wanted)`; expected \(Self.countRange.lowerBound) to \(Self.countRange.upperBound)"
+            )
         }
         let settings = try nodeSettings
         let said = try portChoice
         let ports = said ?? .following(state.nodes)
+        func existingCluster(_ problem: String) -> CommandFailure {
+            CommandFailure("\(problem); delete the cluster in \(home.path) with `apus down --wipe` first")
+        }
         if let cluster {
             guard state.nodes.isEmpty || state.cluster == cluster else {
-                throw CommandFailure("the cluster in \(home.path) is named \(state.cluster): `down --wipe` removes it")
+                throw existingCluster("cannot rename the existing cluster \(state.cluster)")
             }
             state.cluster = cluster
         }
-        guard copies == nil || state.nodes.isEmpty else {
-            throw CommandFailure(
-                "--copies is settled when a cluster is founded, and the one in \(home.path) is: `down --wipe` removes it"
-            )
+        guard settings[NodeSetting.copies.releasedKey] == nil || state.nodes.isEmpty else {
+            throw existingCluster("cannot change the number of replicas of an existing cluster")
         }
         if isPrivate, state.isPrivate != true {
             guard state.nodes.isEmpty, state.redis == nil else {
-                throw CommandFailure("the cluster in \(home.path) is not private: `down --wipe` removes it")
+                throw existingCluster("cannot make an existing cluster private")
             }
             try home.makePrivate()
             state.isPrivate = true
-            say("only who can read \(home.keyFile) is let in; `\(calledAs) token add` makes tokens for programs")
+            output.say(
+                "Access is limited to users who can read \(home.keyFile). Create API tokens for programs with "
+                    + "`\(calledAs) tokens create`.")
         }
 
         let nodes = try LocalNodes(home: home)
@@ -135,10 +170,10 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             if var node = planned.node(index) {
                 switch node.condition {
                 case .running: running.append(node.name)
-                case .paused: say("\(node.name) is paused: `\(calledAs) resume \(index)` lets it go on")
+                case .paused: output.say("\(node.name) is paused. Run `\(calledAs) resume \(index)` to resume it.")
                 case .killed, .stopped, .ended:
                     try nodes.mendPorts(of: &node, in: planned, ports: ports, isMoved: said != nil)
-                    say("\(node.name) is not running (\(node.condition.text(at: .now))): starting it again")
+                    output.say("Restarting \(node.name) (\(node.condition.text(at: .now))).")
                     planned.update(node)
                     fresh.append(node)
                 }
@@ -148,12 +183,15 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
                 fresh.append(node)
             }
         }
-        if !running.isEmpty { say("running already: \(running.joined(separator: ", "))") }
-        if let count, count < running.count { say("`up` stops nothing: `\(calledAs) down` does") }
+        if !running.isEmpty { output.say("Already running: \(running.joined(separator: ", ")).") }
+        if let count, count < running.count {
+            output.say(
+                "`up` does not stop nodes. Use `\(calledAs) dismiss` to remove one, or `\(calledAs) down` to stop all.")
+        }
 
         // The ports of all are known before the first starts, so that a port that is taken starts nothing at all.
-        say(try await LocalRedis(home: home).ensure(in: &planned))
-        if try home.ensureSecrets() { say("callbacks are signed with the secret in \(home.secretsFile)") }
+        output.say(try await LocalRedis(home: home).ensure(in: &planned))
+        if try home.ensureSecrets() { output.say("Created a webhook signing secret in \(home.secretsFile).") }
         for index in fresh.indices {
             if !settings.isEmpty { fresh[index].settings = (fresh[index].settings ?? [:]).merging(settings) { $1 } }
             try nodes.start(&fresh[index], in: planned)
@@ -173,11 +211,25 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
     private func awaitReady(_ fresh: [ClusterState.Node], _ nodes: LocalNodes) async throws {
         let progress = Progress()
         let begin = ContinuousClock.now
-        try await nodes.awaitReady(fresh, within: Self.readyLimit) { ready in
-            await progress.show("\(ready) of \(fresh.count) started nodes ready")
+        try await nodes.awaitReady(fresh, within: Self.readyLimit) { [json = output.json] ready in
+            if !json { await progress.show("Starting nodes: \(ready) of \(fresh.count) ready") }
         }
         await progress.end()
         let names = fresh.map { "\($0.name) \($0.url)" }.joined(separator: ", ")
-        say(["ready after \(shown(ContinuousClock.now - begin)): \(names)", ""])
+        output.say("\(counted(fresh.count, "node")) ready after \(shown(ContinuousClock.now - begin)): \(names)")
+    }
+}
+
+/// The former names of `up`'s settings.
+struct UpAliasOptions: ParsableArguments {
+    @Option(help: NodeSetting.copies.aliasHelp)
+    var copies: String?
+
+    @Option(help: NodeSetting.onSplit.aliasHelp)
+    var onSplit: String?
+
+    var flags: [NodeSetting: String] {
+        let options: [NodeSetting: String?] = [.copies: copies, .onSplit: onSplit]
+        return options.compactMapValues { $0 }
     }
 }

@@ -5,9 +5,9 @@ import Foundation
 
 struct Workers: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Shows the slots of all nodes and your own workers, and what they run.")
+        abstract: "List workers, node slots and running tasks.")
 
-    @Flag(help: "Prints the answer of `GET /api/workers` as it is.")
+    @Flag(help: "Print the response of GET /api/workers as JSON.")
     var json = false
 
     @OptionGroup var client: ClientOptions
@@ -18,7 +18,8 @@ struct Workers: AsyncParsableCommand {
         var table = Table(columns: [
             .init(title: "node"), .init(title: "slot", isRightAligned: true), .init(title: "task"),
             .init(title: "type"),
-            .init(title: "queue", rank: 1), .init(title: "owner", rank: 2), .init(title: "for", isRightAligned: true),
+            .init(title: "queue", rank: 1), .init(title: "owner", rank: 2),
+            .init(title: "elapsed", isRightAligned: true),
         ])
         let now = Date.now.timeIntervalSince1970
         for node in workers.nodes {
@@ -31,10 +32,10 @@ struct Workers: AsyncParsableCommand {
                 ])
             }
         }
-        say("\(workers.busy) of \(workers.slots) slots are busy")
+        say("Node slots: \(workers.busy) of \(workers.slots) busy")
         for node in workers.nodes {
-            let free = node.slots.count { !$0.isBusy }
-            say("  \(node.node): " + (node.isReachable ? "\(free) of \(node.slots.count) free" : "did not answer"))
+            let busy = node.slots.count(where: \.isBusy)
+            say("  \(node.node): " + (node.isReachable ? "\(busy) of \(node.slots.count) busy" : "unreachable"))
         }
         for table in [table, Table(workers.workers ?? [], at: now)] where !table.rows.isEmpty {
             say([""] + table.lines(width: Terminal.output.columns ?? 120, terminal: .output))
