@@ -28,7 +28,7 @@ def _members(payload: typing.Any, *known: str) -> JSON:
         raise _wrong("payload must be an object")
     for name in payload:
         if name not in known:
-            raise _wrong(f"payload has no field {name!r}")
+            raise _wrong(f"payload has an unknown field {name!r}")
     return payload
 
 
@@ -51,7 +51,7 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
             raise _wrong('payload must have either "seconds" or "milliseconds"')
         seconds = members["seconds"] if "seconds" in members else members["milliseconds"] / 1000
         if not isinstance(seconds, (int, float)) or not 0 <= seconds <= _LONGEST_SLEEP:
-            raise _wrong(f"payload must have 0...{_LONGEST_SLEEP} seconds")
+            raise _wrong(f"payload must specify a duration from 0 to {_LONGEST_SLEEP} seconds")
         context.sleep(seconds)
         return {"slept": seconds}
 
@@ -61,7 +61,7 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
         if members.get("times") is not None and context.attempt > members["times"]:
             return {"attempt": context.attempt}
         raise apus.Failure(
-            members.get("message") or "asked to fail", type="asked_to_fail", retryable=members.get("retryable") is not False,
+            members.get("message") or "failed on purpose", type="asked_to_fail", retryable=members.get("retryable") is not False,
             retry_after=members.get("retry_after"))
 
     @made.task("gather")
@@ -80,7 +80,7 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
     def for_each(payload: typing.Any, context: apus.Context) -> JSON:
         workflow = workflow_of(context.id)
         if not workflow:
-            raise _wrong('"for_each" adds tasks to the workflow that it is a part of: submit it in one', "not_in_workflow")
+            raise _wrong('a "for_each" task must be submitted as a step of a workflow', "not_in_workflow")
         return _add_each(payload, context, *workflow)
 
     return made
@@ -103,7 +103,7 @@ def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
     inner = context.awaited[-1]
     if inner["status"] != "completed":
         cause = f": {inner['error']['message']}" if inner["error"] else ""
-        raise _wrong(f"workflow {inner['id']} is {inner['status']}{cause}", "workflow_failed")
+        raise _wrong(f"workflow {inner['id']} finished with status {inner['status']}{cause}", "workflow_failed")
     routes.workflows.nested.pop((context.id, payload), None)
     steps = routes.workflows.all[inner["id"]].steps
     needed = {id for step in steps for id in step.spec.depends_on}
@@ -114,16 +114,16 @@ def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
 def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) -> JSON:
     members = _members(payload, "task_type", "items", "from", "then", "group")
     if not isinstance(members.get("task_type"), str):
-        raise _wrong("payload.task_type is missing: which tasks are to be added?")
+        raise _wrong("payload.task_type is required; set it to the type of the tasks to create")
     items = members.get("items")
     if items is None:
         if len(context.parents) != 1:
-            raise _wrong(f"payload.items is missing, and the task depends on {len(context.parents)} tasks, not on one with a result")
+            raise _wrong(f"payload.items is required unless the task has exactly one dependency; this task has {len(context.parents)}")
         items = context.results()[0]
         if members.get("from") is not None:
             items = items.get(members["from"]) if isinstance(items, dict) else None
     if not isinstance(items, list):
-        raise _wrong("what is to be gone through is no array")
+        raise _wrong("the items to iterate over must be an array")
     tasks: list[JSON] = [{"ref": f"{ref}-{index}", "task_type": members["task_type"], "payload": item} for index, item in enumerate(items)]
     group = members.get("group") or (ref if len(tasks) >= _STEPS or members.get("then") and len(tasks) > _PARENTS else None)
     before = {"after_group": group} if group else {"depends_on": [task["ref"] for task in tasks]}

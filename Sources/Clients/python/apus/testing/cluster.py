@@ -232,7 +232,7 @@ class Cluster:
         if found:
             return found
         self._ledger.schedule(task)
-        raise NotInMemory(f"function for {name!r} (say what it returns, by @apus_cluster.task({name!r}))")
+        raise NotInMemory(f"the task type {name!r}", f"provide a replacement with @apus_cluster.task({name!r}), or use the apus_node fixture")
 
     def _workflow_of(self, id: str) -> tuple[str, builtin_types.Add] | None:
         task = self._ledger.tasks[id]

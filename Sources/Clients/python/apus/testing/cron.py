@@ -39,17 +39,17 @@ def _values(whole: str, field: tuple[str, int, int, list[str]]) -> set[int]:
             return names.index(text.lower()) + low
         number = _number(text)
         if number is None or not low <= number <= high:
-            raise fault(f'"{text}" is not {low}...{high}' + (f", or a name such as {names[0]}" if names else ""))
+            raise fault(f'"{text}" is not a number from {low} to {high}' + (f" or a name such as {names[0]}" if names else ""))
         return number
 
     found: set[int] = set()
     for item in whole.split(","):
         bounds, *steps = item.split("/")
         if len(steps) > 1:
-            raise fault(f'"{item}" has two steps')
+            raise fault(f'"{item}" has more than one step')
         step = _number(steps[0]) if steps else 1
         if not step:
-            raise fault(f'"{steps[0]}" is no step: expected a number above 0')
+            raise fault(f'invalid step "{steps[0]}"; expected a positive integer')
         ends = bounds.split("-")
         if bounds in ("*", "?"):
             first, until = low, last
@@ -59,9 +59,9 @@ def _values(whole: str, field: tuple[str, int, int, list[str]]) -> set[int]:
         elif len(ends) == 2:
             first, until = value(ends[0]), value(ends[1])
             if first > until:
-                raise fault(f"the range {bounds} goes backward: write two, separated by a comma")
+                raise fault(f"the range {bounds} is reversed; to wrap around, use two ranges separated by a comma")
         else:
-            raise fault(f'"{item}" is no range')
+            raise fault(f'"{item}" is not a valid range')
         found.update(range(first, until + 1, step))
     # Sunday is both 0 and 7.
     return {number % 7 for number in found} if name == "weekday" else found
@@ -72,14 +72,13 @@ class Cron:
 
     def __init__(self, text: str, zone: str = "UTC") -> None:
         if len(text.encode()) > _BYTES:
-            raise ValueError(f"a cron expression may have {_BYTES} bytes")
+            raise ValueError(f"a cron expression must be at most {_BYTES} bytes")
         if text.startswith("@") and text.lower() not in _NICKNAMES:
-            raise ValueError(f"there is no {text}; there are {', '.join(sorted(_NICKNAMES))}")
+            raise ValueError(f"unknown cron shortcut {text}; expected one of {', '.join(sorted(_NICKNAMES))}")
         words = _NICKNAMES.get(text.lower(), text).split()
         if len(words) not in (5, 6):
             raise ValueError(
-                "a cron expression has 5 fields (minute, hour, day, month, weekday), or 6 with the second first; "
-                f'"{text}" has {len(words)}')
+                f'a cron expression must have 5 fields (minute, hour, day, month, weekday), or 6 with seconds first; "{text}" has {len(words)}')
         words = ["0", *words][-6:]
         self.seconds, self.minutes, self.hours, self.days, self.months, self.weekdays = map(_values, words, _FIELDS)
         #: The hour or minute starts with `*`, so the expression follows elapsed time and ignores clock changes.
@@ -87,7 +86,7 @@ class Cron:
         self.is_either_day_enough = words[3][0] not in "*?" and words[5][0] not in "*?"
         self.zone: datetime.tzinfo = datetime.timezone.utc if zone in ("UTC", "Etc/UTC") else zoneinfo.ZoneInfo(zone)
         if self._first(0, _HORIZON) is None:
-            raise ValueError(f'"{text}" names a day that never comes')
+            raise ValueError(f'"{text}" never matches, because that date does not exist')
 
     @functools.cached_property
     def _times(self) -> list[int]:

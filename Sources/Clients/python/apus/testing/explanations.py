@@ -2,64 +2,181 @@
 
 from __future__ import annotations
 
+import typing
+
 from .fields import rfc3339
 from .ledger import Ledger
 from .problems import JSON
-from .records import GATE, NODE, WAIT, Task
+from .records import GATE, NODE, WAIT, Task, explained
 
 REASONS = ("free", "delayed", "retrying", "paused", "limit", "breaker", "others", "unserved", "moving")
 _WAITING_REASONS = {
     "next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue_paused": "paused", "order": "others", "dependencies": "others"}
+#: How many blockers an explanation lists, and how many of them its `detail` names.
+_MAX_BLOCKERS = 10
+_MAX_NAMED_BLOCKERS = 3
+
+
+class _Blocker(typing.NamedTuple):
+    document: JSON
+    #: A noun phrase, such as `task ID (charge, running)`.
+    text: str
 
 
 def waiting(task: Task, ledger: Ledger) -> str | None:
-    """The category under which task lists and summaries count it."""
-    return _WAITING_REASONS.get(explain(task, ledger)["reason"])
+    """The category under which task lists and summaries count the task."""
+    return _WAITING_REASONS.get(_reason(task, ledger))
 
 
-def _blocker(task: Task, open: list[str]) -> str:
-    """What a blocked task waits for."""
-    if task.role == "root":
-        return "its steps to finish"
-    if task.is_suspended:
-        names = [f'the signal "{each.signal}"' if each.signal else f"task {each.id}" for each in task.awaited if each.is_open]
-        return f"{len(names)} tasks and signals" if len(names) > 3 else (" or " if task.awaits_any else " and ").join(names)
-    if not open and task.awaits_group:
-        return f'the steps of the group "{task.spec.after_group}"'
-    if not open and task.spec.task_type == WAIT:
-        if task.ref == GATE:
-            return "the last part of its workflow"
-        return f'somebody to send the signal "{task.spec.unique.key}"' if task.spec.unique else "somebody to complete it"
-    return f"the end of {len(open)} of the {len(task.spec.depends_on)} tasks that it depends on"
+def awaits_approval(task: Task) -> bool:
+    """Whether a client can complete or fail the task now."""
+    return task.status == "blocked" and task.spec.task_type == WAIT and task.ref != GATE and not _signal_name(task) and not _awaited_ids(task)
 
 
 def explain(task: Task, ledger: Ledger) -> JSON:
-    until: str | None = None
-    waits_for: list[str] = []
+    reason = _reason(task, ledger)
+    until = rfc3339(task.due or 0) if task.status == "scheduled" or task.is_suspended else None
     ahead: int | None = None
-    if not task.is_open:
-        reason, detail = "ended", f"it is {task.status}: it does not run any more"
-    elif task.status == "processing":
-        reason, detail = "running", f"it runs at {NODE}"
-    elif task.status == "scheduled":
-        until = rfc3339(task.due or 0)
-        reason, detail = "not_due", "it is not due yet: it may start at run_at"
-        if task.failures and task.error:
-            reason, detail = "retry_rest", f"its last attempt failed ({task.error['type']}): it rests until the next, at run_at"
-    elif task.is_behind and task.spec.ordering_key:
-        ahead = ledger.lanes[task.spec.ordering_key].index(task.id)
-        what = f"of the schedule {task.spec.schedule}" if task.spec.schedule else f"with the same {'unique' if task.spec.unique else 'ordering'} key"
-        reason, detail = "order", f"{ahead} {'task' if ahead == 1 else 'tasks'} {what} must end first"
-    elif task.status == "blocked":
-        waits_for = [id for id in task.spec.depends_on if id not in task.parents]
-        if task.is_suspended:
-            waits_for, until = [each.id for each in task.awaited if each.is_open], rfc3339(task.due or 0)
-        reason, detail = "dependencies", f"it waits for {_blocker(task, waits_for)}"
-    elif ledger.queues.get(task.spec.queue, {}).get("paused"):
-        reason, detail = "queue_paused", f'its queue "{task.spec.queue}" is paused: nothing of it starts until somebody resumes it'
+    blockers: list[_Blocker] = []
+    if reason == "ended":
+        detail = f"The task has finished with status {task.status}."
+    elif reason == "running":
+        detail = f"Running on {NODE}."
+    elif reason == "not_due":
+        detail = f"Scheduled to start {_time_until(task, ledger)}."
+    elif reason == "retry_rest":
+        detail = f"The last attempt failed ({_error_text(task)}). Next retry {_time_until(task, ledger)}."
+    elif reason == "order":
+        lane = ledger.lanes[task.spec.ordering_key or ""]
+        ahead, head = lane.index(task.id), ledger.tasks[lane[0]]
+        blockers = [_blocker(head, ledger, if_pending="paused" if _reason(head, ledger) == "queue_paused" else "ready")]
+        earlier = f"1 earlier task {_ordering_scope(task)}:" if ahead == 1 else f"{ahead} earlier tasks {_ordering_scope(task)}, starting with"
+        detail = f"Waiting for {earlier} {blockers[0].text}."
+    elif reason == "dependencies":
+        detail, blockers = _explain_dependencies(task, ledger)
+    elif reason == "queue_paused":
+        detail = f'Queue "{task.spec.queue}" is paused. Resume it to run the task.'
+        blockers = [_Blocker({"kind": "limit", "name": reason, "queue": task.spec.queue}, "")]
     else:
-        ahead = 0
-        reason, detail = "next", f"it is ready: {NODE} runs it when the test says so"
+        ahead, detail = 0, "Ready to run when the test calls run() or advance()."
     return {
         "id": task.id, "status": task.status, "node": NODE, "reason": reason, "detail": detail, "ahead": ahead, "until": until,
-        "waits_for": waits_for, "waiting": _WAITING_REASONS.get(reason)}
+        "waits_for": _awaited_ids(task) if reason == "dependencies" else [], "waiting": _WAITING_REASONS.get(reason),
+        "blockers": [blocker.document for blocker in blockers]}
+
+
+def _reason(task: Task, ledger: Ledger) -> str:
+    if not task.is_open:
+        return "ended"
+    if task.status == "processing":
+        return "running"
+    if task.status == "scheduled":
+        return "retry_rest" if task.failures and task.error else "not_due"
+    if task.is_behind and task.spec.ordering_key:
+        return "order"
+    if task.status == "blocked":
+        return "dependencies"
+    return "queue_paused" if ledger.queues.get(task.spec.queue, {}).get("paused") else "next"
+
+
+def _explain_dependencies(task: Task, ledger: Ledger) -> tuple[str, list[_Blocker]]:
+    if awaited := [ledger.tasks[id] for id in _awaited_ids(task)]:
+        blockers = [_signal(each) if _signal_name(each) else _blocker(each, ledger) for each in awaited[:_MAX_BLOCKERS]]
+        needed = len(awaited)
+        if task.is_suspended:
+            needed = 1 if task.awaits_any else needed
+        elif task.spec.needed:
+            needed = task.spec.needed - sum(parent["status"] == "completed" for parent in task.parents.values())
+        subset = f"{needed} of these {len(awaited)} dependencies: " if 1 < needed < len(awaited) else ""
+        return f"Waiting for {subset}{_listed(blockers, len(awaited), 'or' if needed == 1 else 'and')}.", blockers
+    if _signal_name(task):
+        return f"Waiting for {_signal(task).text} to be sent.", [_signal(task)]
+    if task.role == "root":
+        steps = [step for step in _unfinished_steps(task.id, ledger) if not _waits_for_steps(step, ledger)]
+        blockers = [_blocker(step, ledger) for step in steps[:_MAX_BLOCKERS]]
+        return f"Waiting for {_listed(blockers, len(steps))}." if steps else "Waiting for the workflow's steps to finish.", blockers
+    if task.awaits_group:
+        steps = [step for step in _unfinished_steps(task.workflow, ledger) if step.spec.group == task.spec.after_group]
+        blockers = [_blocker(step, ledger) for step in steps[:_MAX_BLOCKERS]]
+        examples = f", including {_listed(blockers, min(len(steps), _MAX_NAMED_BLOCKERS))}" if steps else ""
+        return f'Waiting for the steps of group "{task.spec.after_group}"{examples}.', blockers
+    if task.ref == GATE:
+        return "Waiting for the last part of the workflow to be submitted.", []
+    return f"Waiting for approval. Run `apus approve {task.id}` or `apus reject {task.id}`.", []
+
+
+def _awaited_ids(task: Task) -> list[str]:
+    """The unfinished tasks that the task waits for, including those that represent signals."""
+    if task.is_suspended:
+        return [each.id for each in task.awaited if each.is_open]
+    return [id for id in task.spec.depends_on if id not in task.parents]
+
+
+def _unfinished_steps(workflow: str | None, ledger: Ledger) -> list[Task]:
+    return [task for task in ledger.tasks.values() if task.workflow == workflow and task.role != "root" and task.is_open]
+
+
+def _waits_for_steps(step: Task, ledger: Ledger) -> bool:
+    """Whether the step waits only because of other steps, so that it is not what holds up its workflow."""
+    return step.awaits_group or any(ledger.tasks[id].workflow == step.workflow for id in _awaited_ids(step))
+
+
+def _signal_name(task: Task) -> str | None:
+    """The name of the signal that the task represents, if any."""
+    return task.spec.unique.key if task.spec.task_type == WAIT and task.spec.unique else None
+
+
+def _signal(task: Task) -> _Blocker:
+    return _Blocker({"kind": "signal", "id": task.id, "name": _signal_name(task)}, f'signal "{_signal_name(task)}"')
+
+
+def _blocker(task: Task, ledger: Ledger, if_pending: str = "pending") -> _Blocker:
+    name = task.ref if task.workflow and task.role == "step" else None
+    fields = {
+        "kind": "task", "id": task.id, "name": name, "task_type": task.spec.task_type, "queue": task.spec.queue, "status": task.status,
+        "error": explained(task.error), "run_at": rfc3339(task.due or 0) if task.status == "scheduled" else None}
+    if awaits_approval(task):
+        text = f'approval of step "{name}" (task {task.id})' if name else f"approval of task {task.id}"
+    else:
+        subject = f'step "{name}" (task {task.id}' if name else f"task {task.id} ({task.spec.task_type}"
+        last_error = f"; last error: {_error_text(task)}" if task.error else ""
+        text = f"{subject}, {if_pending if task.status == 'pending' else _activity(task, ledger)}{last_error})"
+    return _Blocker({field: value for field, value in fields.items() if value is not None}, text)
+
+
+def _activity(task: Task, ledger: Ledger) -> str:
+    if task.status == "processing" or task.role == "root":
+        return "running"
+    if task.status == "scheduled":
+        return f"{'retrying' if task.error else 'starting'} {_time_until(task, ledger)}"
+    signals = [ledger.tasks[id] for id in _awaited_ids(task) if _signal_name(ledger.tasks[id])]
+    return f"waiting for {_signal(signals[0]).text if signals else 'other tasks'}"
+
+
+def _ordering_scope(task: Task) -> str:
+    if task.spec.schedule:
+        return f'of schedule "{task.spec.schedule}"'
+    if task.spec.unique:
+        return f'{"for signal" if _signal_name(task) else "with deduplication key"} "{task.spec.unique.key}"'
+    return f'with ordering key "{task.spec.ordering_key}"'
+
+
+def _error_text(task: Task) -> str:
+    error = explained(task.error) or {}
+    return ": ".join(error[field] for field in ("type", "cause") if error.get(field))
+
+
+def _listed(blockers: list[_Blocker], total: int, conjunction: str = "and") -> str:
+    names = [blocker.text for blocker in blockers[:_MAX_NAMED_BLOCKERS]]
+    *others, last = names + ([f"{total - len(names)} more"] if total > len(names) else [])
+    return f"{', '.join(others)} {conjunction} {last}" if others else last
+
+
+def _time_until(task: Task, ledger: Ledger) -> str:
+    seconds = ((task.due or 0) - ledger.now + 999) // 1000
+    if seconds <= 0:
+        return "now"
+    for unit, length, limit in (("s", 1, 120), ("m", 60, 7200), ("h", 3600, 172_800)):
+        if seconds < limit:
+            return f"in {seconds // length}{unit}"
+    return f"in {seconds // 86_400}d"

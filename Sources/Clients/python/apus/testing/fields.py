@@ -16,8 +16,8 @@ RETRIES = 100
 KEY_BYTES = 255
 NAME_BYTES = 63
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}", re.ASCII)
-NAME_RULE = "must match [a-z0-9][a-z0-9._-]{0,62}"
-SIGNAL_RULE = "must be 1...200 bytes without control characters"
+NAME_RULE = "must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or digit"
+SIGNAL_RULE = "must be 1 to 200 bytes long, without control characters"
 _RFC3339 = re.compile(r"(\d{4}-\d\d-\d\d)[Tt](\d\d:\d\d):(\d\d)(?:\.(\d+))?([Zz]|[+-]\d\d:\d\d)", re.ASCII)
 _PRIORITIES = {"low": 2, "normal": 5, "high": 8, "critical": 10}
 _KINDS: list[tuple[typing.Any, str]] = [
@@ -80,7 +80,7 @@ class Reader:
             if name in names:
                 yield name, member, inner
             else:
-                self.report(inner, f"unknown field {quoted(name)}" + hint(name, names))
+                self.report(inner, "is not a known field" + hint(name, names))
 
     def a(self, expected: typing.Any, value: typing.Any, place: str, text: str, *, or_null: bool = True) -> bool:
         """Whether the value has the expected type. A mismatch is reported, unless it is an allowed null."""
@@ -108,20 +108,20 @@ class Reader:
         text = self.string(value, place)
         if text is None or 1 <= len(text.encode()) <= limit:
             return text
-        self.report(place, f"must be 1...{limit} bytes, got {len(text.encode())}")
+        self.report(place, f"must be 1 to {limit} bytes long, got {len(text.encode())}")
         return None
 
     def key(self, value: typing.Any, place: str) -> str | None:
         text = self.text(value, place, KEY_BYTES)
         if text and text.startswith("\0"):
-            self.report(place, "must not begin with U+0000: such keys are the schedules' own")
+            self.report(place, "must not start with U+0000, which is reserved for internal keys")
             return None
         return text
 
     def signal(self, value: JSON, place: str) -> str | None:
         """The name in `{"signal": NAME}`."""
         for _, member, inner in list(self.members(value, ["signal"], place)):
-            name = self.string(member, inner, "the name of a signal", or_null=False)
+            name = self.string(member, inner, "a signal name", or_null=False)
             if name is None or is_signal(name):
                 return name
             self.report(inner, f"{SIGNAL_RULE}, got {quoted(name)}")
@@ -137,11 +137,11 @@ class Reader:
         return None
 
     def whole(self, value: typing.Any, place: str, low: int, high: int) -> int | None:
-        if not self.a((int, float), value, place, "a whole number"):
+        if not self.a((int, float), value, place, "an integer from {low} to {high}"):
             return None
         if low <= value <= high and float(value).is_integer():
             return int(value)
-        self.report(place, f"must be {low}...{high}, got {shown(value)}")
+        self.report(place, f"must be an integer from {low} to {high}, got {shown(value)}")
         return None
 
     def fraction(self, value: typing.Any, place: str, low: float, high: float) -> float | None:
@@ -149,7 +149,7 @@ class Reader:
             return None
         if low <= value <= high:
             return float(value)
-        self.report(place, f"must be {shown(low)}...{shown(high)}, got {shown(value)}")
+        self.report(place, f"must be a number from {shown(low)} to {shown(high)}, got {shown(value)}")
         return None
 
     def seconds(self, value: typing.Any, place: str, limit: int, *, allows_zero: bool = True) -> int | None:
@@ -158,12 +158,12 @@ class Reader:
             return None
         if (0 if allows_zero else 0.001) <= value <= limit:
             return int(value * 1000 + 0.5)
-        self.report(place, f"must be {'0' if allows_zero else '0.001'}...{limit} seconds, got {shown(value)}")
+        self.report(place, f"must be from {'0' if allows_zero else '0.001'} to {limit} seconds, got {shown(value)}")
         return None
 
     def time(self, value: typing.Any, place: str) -> int | None:
         """Returns Unix milliseconds."""
-        expected = 'a date and time of RFC 3339, such as "2030-01-31T23:59:59Z"'
+        expected = 'an RFC 3339 timestamp such as "2030-01-31T23:59:59Z"'
         text = self.string(value, place, expected)
         if text is None:
             return None

@@ -16,7 +16,7 @@ from .submissions import NO_KEY, Defaults, Submission, is_id
 _TASKS = 1000
 _DEPENDENCIES = 100
 GROUPS, GROUPED_STEPS = 32, 100_000
-GROUP_RULE = f"a workflow may have 1000 steps outside of groups, and {GROUPS} groups with {GROUPED_STEPS} steps in all"
+GROUP_RULE = f"a workflow can have at most 1000 ungrouped steps, and at most {GROUPS} groups with {GROUPED_STEPS} steps in total"
 _MEMBERS = (
     "name", "tasks", "chain", "gather", "on_task_failure", "on_success", "on_failure", "always", "idempotency_key", "idempotency_window",
     "callback_url", "more")
@@ -68,7 +68,7 @@ class Graph:
             given = {name: value for name, value in body.items() if value is not None}
             for name, value, place in self.reader.members(given, _MEMBERS if known is None else (*_MEMBERS, "last", "added_by")):
                 if known is not None and name not in ("tasks", "last", "added_by"):
-                    self.reader.report(place, 'a workflow that exists takes only "tasks", "last" and "added_by"')
+                    self.reader.report(place, 'is not allowed when adding to a workflow; use only "tasks", "last" and "added_by"')
                 elif name == "gather":
                     last = self._step(value, place, "gather") if self.reader.a(dict, value, place, "an object") else None
                 else:
@@ -87,7 +87,7 @@ class Graph:
         if name == "name":
             self.name = reader.string(value, place)
             if self.name is not None and not 1 <= len(self.name.encode()) <= 512:
-                reader.report(place, "must be 1...512 bytes")
+                reader.report(place, "must be 1 to 512 bytes long")
         elif name == "on_task_failure":
             self.on_task_failure = reader.word(value, place, ["stop", "continue", "pause"]) or "stop"
         elif name == "more":
@@ -110,15 +110,15 @@ class Graph:
 
     def _read_steps(self, values: list[typing.Any], place: str, *, is_chain: bool) -> None:
         if len(values) > _TASKS:
-            self.reader.report(place, f'must have at most {_TASKS} tasks: put more into a "group", and send them in parts')
+            self.reader.report(place, f'must have at most {_TASKS} tasks; for more, put them in a "group" and submit the workflow in parts')
         for position, value in enumerate(values[:_TASKS]):
             entry = f"{place}/{position}"
             if not isinstance(value, dict):
-                self.reader.report(entry, 'must be an object with a "task_type"')
+                self.reader.report(entry, 'must be an object with "task_type"')
                 continue
             step = self._step(value, entry, str(position + 1) if is_chain else None)
             if is_chain and step.needs:
-                self.reader.report(f"{entry}/depends_on", "a task of a chain waits for the one before it: leave it out")
+                self.reader.report(f"{entry}/depends_on", "is not allowed in a chain, where each step waits for the previous one")
             if is_chain and self.steps:
                 step.needs = [self.steps[-1].ref]
             self.steps.append(step)
@@ -133,7 +133,7 @@ class Graph:
                 case "ref":
                     step.ref = reader.string(member, inner) or ""
                     if member == "" or len(step.ref.encode()) > NAME_BYTES:
-                        reader.report(inner, f"must be 1...{NAME_BYTES} bytes")
+                        reader.report(inner, f"must be 1 to {NAME_BYTES} bytes long")
                         step.ref = ""
                 case "depends_on":
                     step.needs = self._refs(member, inner)
@@ -160,14 +160,14 @@ class Graph:
             return []
         refs: list[str] = []
         if len(value) > _DEPENDENCIES:
-            self.reader.report(place, f"must name at most {_DEPENDENCIES} tasks")
+            self.reader.report(place, f"must list at most {_DEPENDENCIES} tasks")
         for position, entry in enumerate(value[:_DEPENDENCIES]):
             if isinstance(entry, dict):
                 ref = SIGNAL + (self.reader.signal(entry, f"{place}/{position}") or "")
             else:
-                ref = self.reader.string(entry, f"{place}/{position}", "the ref of a task") or ""
+                ref = self.reader.string(entry, f"{place}/{position}", "a step ref") or ""
             if ref in refs:
-                self.reader.report(f"{place}/{position}", "given twice")
+                self.reader.report(f"{place}/{position}", "must not appear more than once")
             refs.append(ref)
         return refs
 
@@ -178,9 +178,10 @@ class Graph:
         if submission.reader.errors:
             return None
         if submission.spec.key or submission.spec.ordering_key:
+            unique = '"unique", ' if submission.spec.unique else ""
             self.reader.report(
-                place, "may have no idempotency_key and no ordering_key: a workflow is accepted as a whole, and its graph is its order"
-                + (". Nor can it be unique" if submission.spec.unique else ""))
+                place, f'must not set {unique}"idempotency_key" or "ordering_key"; set the idempotency key on the workflow, and order steps '
+                'with "depends_on"')
             return None
         return submission.spec
 
@@ -190,20 +191,20 @@ class Graph:
         if not spec:
             return None
         if spec.task_type == WAIT:
-            self.reader.report(f"{place}/task_type", "must be one that a handler runs: nobody would know whom to complete")
+            self.reader.report(f"{place}/task_type", "cannot be apus.wait in a compensation or an on_success, on_failure or always task")
             return None
         plain = Spec(
             spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, fingerprint=spec.fingerprint)
         if spec == plain:
             return spec
-        self.reader.report(place, "may have task_type, payload, queue, priority, max_retries, retry and timeout; nothing else")
+        self.reader.report(place, "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
         return None
 
     def _connect(self, body: JSON, last: Step | None) -> None:
         reader = self.reader
         has_chain = body.get("chain") is not None
         if has_chain and body.get("tasks") is not None:
-            reader.report("/chain", '"tasks" is given too: give one of them')
+            reader.report("/chain", 'cannot be combined with "tasks"')
         if not self.steps and not reader.errors and not self.is_last:
             reader.report("/chain" if has_chain else "/tasks", "must have at least one task")
         if last:
@@ -211,14 +212,14 @@ class Graph:
         if self.has_more:
             self.steps.append(Step(GATE, Spec(WAIT, expiry=DAY * 1000), "/more"))
             if len(self.steps) > _TASKS:
-                reader.report("/more", f"is one task too many: the first part may have {_TASKS - 1}")
+                reader.report("/more", f"limits the first part of a workflow to {_TASKS - 1} tasks")
         self._check_groups()
         if self.known is not None:
             self.steps = [step for step in self.steps if step.ref not in self.known]
         places: dict[str, int] = {}
         for place, step in enumerate(self.steps):
             if step.ref in places:
-                reader.report(f"{step.place}/ref", f"two tasks are called {quoted(step.ref)}")
+                reader.report(f"{step.place}/ref", f"must be unique, but another step also has the ref {quoted(step.ref)}")
             if step.ref:
                 places.setdefault(step.ref, place)
         for step in self.steps:
@@ -226,7 +227,7 @@ class Graph:
         cycle = None if reader.errors else self._cycle()
         if cycle:
             path = " -> ".join(self.steps[place].ref for place in cycle)
-            reader.report(f"{self.steps[cycle[0]].place}/depends_on", f"a cycle: {path}")
+            reader.report(f"{self.steps[cycle[0]].place}/depends_on", f"creates a dependency cycle: {path}")
 
     def _gather(self, last: Step) -> None:
         needed = {ref for step in self.steps for ref in step.needs}
@@ -236,15 +237,17 @@ class Graph:
             last.gather = last.gather or ("all" if last.needs else None)
         elif last.gather not in (None, "all") or any(step.compensation or step.group or step.after_group for step in leaves):
             self.reader.report(
-                "/gather", f'gathers {len(leaves)} tasks, may gather {_DEPENDENCIES}: more only if it needs all of them, and none has '
-                '"compensate" or a group')
+                "/gather", (
+                    f'would wait for {len(leaves)} steps; more than {_DEPENDENCIES} are allowed only if all must complete and none uses '
+                    '"compensate", "group" or "after_group"'
+                ))
         else:
             for step in leaves:
                 step.group = last.ref
             last.after_group, last.gather = last.ref, None
         self.steps.append(last)
         if len(self.steps) > _TASKS:
-            self.reader.report("/gather", f"is one task too many: a workflow may have {_TASKS}, this one included")
+            self.reader.report("/gather", f"exceeds the limit of {_TASKS} tasks per workflow, which includes the gather task")
 
     def _check_groups(self) -> None:
         report, groups = self.reader.report, {step.group for step in self.steps if step.group}
@@ -252,17 +255,19 @@ class Graph:
             report("/tasks", GROUP_RULE)
         for step in self.steps:
             if step.group and step.compensation:
-                report(f"{step.place}/compensate", "a step of a group cannot have it: let the one that joins them undo all")
+                report(f"{step.place}/compensate", "is not allowed on a step in a group; set it on the step that waits for the group")
             if not step.after_group:
                 if step.wait_timeout is not None:
-                    report(f"{step.place}/wait_at_most", '"after_group" names no group')
+                    report(f"{step.place}/wait_at_most", 'requires "after_group"')
                 continue
             if step.group:
-                report(f"{step.place}/group", "a step that waits for a group cannot be in one")
+                report(f"{step.place}/group", 'cannot be combined with "after_group"')
             if step.spec.task_type == WAIT:
-                report(f"{step.place}/after_group", "a task that a client completes cannot have it: put a step between")
+                report(f"{step.place}/after_group", "is not allowed for a task of type apus.wait; add a step between the group and this task")
             if step.after_group not in groups and self.known is None and not self.has_more and not step.needs:
-                report(f"{step.place}/after_group", f"no task is in the group {quoted(step.after_group)}" + hint(step.after_group, sorted(groups)))
+                report(f"{step.place}/after_group", (
+                    f"refers to the group {quoted(step.after_group)}, which has no steps"
+                ) + hint(step.after_group, sorted(groups)))
 
     def _find_parents(self, step: Step, places: dict[str, int]) -> None:
         step.spec = copy.copy(step.spec)
@@ -276,11 +281,11 @@ class Graph:
             if ref in places:
                 step.parents.append(places[ref])
             elif elsewhere in step.spec.depends_on:
-                self.reader.report(place, "given twice")
+                self.reader.report(place, "must not appear more than once")
             elif elsewhere:
                 step.spec.depends_on.append(elsewhere)
             elif ref and not ref.startswith(SIGNAL):
-                self.reader.report(place, f"no task of this workflow is called {quoted(ref)}" + hint(ref, sorted(places)))
+                self.reader.report(place, f"refers to {quoted(ref)}, which is not a step of this workflow" + hint(ref, sorted(places)))
         step.spec.depends_on += [ref for ref in step.needs if ref.startswith(SIGNAL)]
         if step.needs:
             # By default a step is cancelled when a dependency fails, because the failure is not its own.
@@ -288,11 +293,11 @@ class Graph:
             count = 1 if step.gather == "any" else step.gather
             if isinstance(count, int):
                 if count > len(step.needs):
-                    self.reader.report(f"{step.place}/gather", f"wants {count} of the {len(step.needs)} tasks that it depends on")
+                    self.reader.report(f"{step.place}/gather", f"must not exceed the number of dependencies ({len(step.needs)}), got {count}")
                 step.spec.needed = count
                 step.spec.on_dependency_failure = step.policy or "fail"
         elif step.gather or step.policy and not step.after_group:
-            self.reader.report(f"{step.place}/{'gather' if step.gather else 'on_dependency_failure'}", '"depends_on" names no task')
+            self.reader.report(f"{step.place}/{'gather' if step.gather else 'on_dependency_failure'}", 'requires at least one task in "depends_on"')
 
     def _cycle(self) -> list[int] | None:
         """The indexes of the steps in a cycle, with the first one repeated at the end."""
@@ -320,7 +325,7 @@ def read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:
         return typing.cast(list[JSON], problem.document["errors"])
     specs = [each for step in graph.steps for each in (step.spec, step.compensation) if each] + list(graph.callbacks.values())
     spec.nested_types = [task_type for each in specs for task_type in (each.task_type, *each.nested_types)]
-    detail = 'may have neither "idempotency_key" nor "more": its task submits it, once and whole'
+    detail = 'must not set "idempotency_key" or "more" in a nested workflow'
     return [{"pointer": "", "detail": detail}] if graph.key or graph.has_more else []
 
 

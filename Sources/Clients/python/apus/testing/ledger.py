@@ -89,8 +89,8 @@ class Ledger:
             self.check_types(spec)
             missing = [position for position, id in enumerate(spec.depends_on) if not self.exists(id)]
             if missing:
-                raise Problem("invalid-input", "it depends on tasks that do not exist; nothing was accepted", [
-                    {"pointer": f"/depends_on/{position}", "detail": "there is no such task, or it ended and its result_ttl is over"}
+                raise Problem("invalid-input", "the task depends on tasks that do not exist; nothing was accepted", [
+                    {"pointer": f"/depends_on/{position}", "detail": "refers to a task that does not exist or whose result_ttl has passed"}
                     for position in missing])
 
     def exists(self, parent: str) -> bool:
@@ -104,8 +104,10 @@ class Ledger:
             fingerprint, id, _ = known
             if fingerprint != spec.fingerprint:
                 raise Problem(
-                    "key-conflict", f"this idempotency key was used for another request: task {id}; nothing was accepted. Use a new key for "
-                    "a new task", id=id)
+                    "key-conflict", (
+                        f"this idempotency key was already used for a different request (task {id}); use a new key for a new task; nothing was "
+                        "accepted"
+                    ), id=id)
             return self.tasks[id], True
         if spec.expiry == 0:
             raise Problem.at("/expires_at", must_be_later(self.now))
@@ -132,7 +134,7 @@ class Ledger:
         limit = self.queues.get(spec.queue, {}).get("max_length")
         if limit is not None and sum(task.is_open and task.spec.queue == spec.queue for task in self.tasks.values()) >= limit:
             raise Problem(
-                "full", f"the queue {quoted(spec.queue)} may hold {limit} open tasks, and no node has room for more of them; try again in 1 seconds")
+                "full", f"queue {quoted(spec.queue)} is full (limit: {limit} unfinished task{'' if limit == 1 else 's'}); try again in 1s")
 
     def accept(self, spec: Spec, **more: typing.Any) -> Task:
         id = more.pop("id", None) or self.new_id()
@@ -266,7 +268,7 @@ class Ledger:
             case "fail" | "cancel" as verdict:
                 failed = next(id for id in task.spec.depends_on if task.parents.get(id, {}).get("status") not in (None, "completed"))
                 task.error = {
-                    "type": "dependency_failed", "message": f"task {failed}, which it depends on, is {task.parents[failed]['status']}",
+                    "type": "dependency_failed", "message": f"dependency {failed} did not complete (status: {task.parents[failed]['status']})",
                     "retryable": False}
                 self.end(task, "failed" if verdict == "fail" else "cancelled")
 
@@ -360,12 +362,12 @@ class Ledger:
     def change(self, task: Task, priority: int | None, due: int | None) -> None:
         """A `due` of None keeps the start time, and 0 starts the task immediately."""
         if task.status == "processing":
-            raise Problem("wrong-state", f"task {task.id} is processing: only one that waits can be changed", id=task.id)
+            raise Problem("wrong-state", f"task {task.id} is running; only a waiting task can be changed", id=task.id)
         if not task.is_open:
-            raise Problem("already-finished", f"task {task.id} is {task.status}: only one that waits can be changed", id=task.id)
+            raise Problem("already-finished", f"task {task.id} has status {task.status}; only a waiting task can be changed", id=task.id)
         if due is not None and task.expires is not None and max(due, self.now) >= task.expires:
-            detail = "it would expire before it may start"
-            raise Problem("invalid-input", f"/run_at: task {task.id} would expire before it may start", [
+            detail = "must be before the expiration time of task {task.id}"
+            raise Problem("invalid-input", f"/run_at: must be before the expiration time of task {task.id}", [
                 {"pointer": "/run_at", "detail": detail}], id=task.id)
         task.spec.priority = priority or task.spec.priority
         task.due = task.due if due is None else due if due > self.now else None
@@ -377,9 +379,9 @@ class Ledger:
     def retry(self, task: Task, payload: str | None = None) -> None:
         """Starts a new run of a task that ended without completing."""
         if task.is_open:
-            raise Problem("wrong-state", f"task {task.id} is {task.status}: it has not ended. PATCH its run_at to start it earlier", id=task.id)
+            raise Problem("wrong-state", f"task {task.id} has not finished (status {task.status}); to start it sooner, change its run_at", id=task.id)
         if task.status == "completed":
-            raise Problem("already-finished", f"task {task.id} has completed: to have it run again, submit it again", id=task.id)
+            raise Problem("already-finished", f"task {task.id} has completed; to run it again, submit a new task", id=task.id)
         task.spec.payload = payload or task.spec.payload
         self.renew(task)
         self.start_run(task)

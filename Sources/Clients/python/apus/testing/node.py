@@ -72,7 +72,7 @@ class Node:
                 if self._becomes_ready():
                     break
         else:
-            raise RuntimeError(f"the node does not become ready:\n{self._log.read_text()}")
+            raise RuntimeError(f"the node did not become ready:\n{self._log.read_text()}")
         self.client = apus.Client(self.url)
         self._work = default_worker(self.url, name="test", stop_seconds=5).running()
         self._has_worker = bool(default_registry.handlers)

@@ -17,14 +17,14 @@ ERRORS = 32
 _KINDS = {
     "not-found": (404, "Not found"),
     "method-not-allowed": (405, "Method not allowed"),
-    "already-finished": (409, "The task has ended"),
-    "wrong-state": (409, "The task is not in a state for this"),
-    "result-expired": (410, "The result's time is up"),
-    "content-too-large": (413, "The body is too large"),
+    "already-finished": (409, "Task already finished"),
+    "wrong-state": (409, "Not allowed in the current state"),
+    "result-expired": (410, "Result expired"),
+    "content-too-large": (413, "Request body too large"),
     "invalid-input": (422, "Invalid input"),
-    "unknown-task-type": (422, "No handler for this task type"),
-    "key-conflict": (422, "The idempotency key belongs to another request"),
-    "full": (503, "The cluster is full"),
+    "unknown-task-type": (422, "Unknown task type"),
+    "key-conflict": (422, "Idempotency key conflict"),
+    "full": (503, "Capacity limit reached"),
 }
 
 
@@ -74,14 +74,16 @@ def nearest(text: str, names: collections.abc.Iterable[str]) -> str | None:
 
 def hint(text: str, names: collections.abc.Iterable[str]) -> str:
     name = nearest(text, names)
-    return f', did you mean "{name}"?' if name else ""
+    return f'; did you mean "{name}"?' if name else ""
 
 
 def unknown_types(types: list[str], known: collections.abc.Iterable[str], place: str, detail: str = "unknown") -> Problem:
+    name = nearest(types[0], known)
+    advice = f'did you mean "{name}"? To submit' if name else "to submit"
     return Problem(
-        "unknown-task-type", f"no node has a handler for {', '.join(quoted(type) for type in types)}{hint(types[0], known) or '.'} A type that is "
-        "declared in code is taken before its first worker: name it in the header Apus-Declared, as typed calls of the libraries do",
-        [{"pointer": place, "detail": detail}])
+        "unknown-task-type",
+        f"unknown task {'type' if len(types) == 1 else 'types'} {', '.join(map(quoted, types))}; {advice} a new type, start a worker for it "
+        "first or list it in the Apus-Declared header", [{"pointer": place, "detail": detail}])
 
 
 def _distance(a: str, b: str) -> int:
@@ -101,5 +103,5 @@ def _distance(a: str, b: str) -> int:
 class NotInMemory(NotImplementedError):
     """The request needs a real node. This is not an `apus.Refused`, so the code under test cannot mistake it for a response."""
 
-    def __init__(self, what: str) -> None:
-        super().__init__(f"a cluster in memory has no {what}: test this with the fixture apus_node")
+    def __init__(self, what: str, fix: str = "use the apus_node fixture to test against a real node") -> None:
+        super().__init__(f"the in-memory cluster does not support {what}; {fix}")

@@ -46,20 +46,20 @@ class RouteBase:
         """Rejects query parameters that are not in `names`. A name that ends with a dot is a prefix."""
         for name in query:
             if name not in names and not any(name.startswith(known) for known in names if known.endswith(".")):
-                raise Problem.at(f"?{name}", "unknown parameter" + hint(name, [known for known in names if not known.endswith(".")]))
+                raise Problem.at(f"?{name}", "is not a known query parameter" + hint(name, [known for known in names if not known.endswith(".")]))
 
     def task(self, id: str) -> Task:
         if not is_id(id):
-            raise Problem("not-found", f"{quoted(id)} is not the id of a task: ids are UUIDs")
+            raise Problem("not-found", f"{quoted(id)} is not a valid ID; task and workflow IDs are UUIDs")
         id = id.lower()
         task = self.ledger.find(id)
         if task:
             return task
         if id in self.ledger.tasks:
             raise Problem(
-                "result-expired", f"task {id} has ended, and is not kept any more: its result_ttl is over, or it was purged, or had to make room",
+                "result-expired", f"task {id} has finished and is no longer stored; its result_ttl passed, or it was purged or evicted",
                 id=id)
-        raise Problem("not-found", f"no task {id}; it never was, or its result was deleted long ago", id=id)
+        raise Problem("not-found", f"task {id} not found; the ID is wrong, or the task finished and was deleted", id=id)
 
     def await_end(self, query: Query, task: Task) -> None:
         """Marks the request as waiting for the task, if it has `?wait`."""
@@ -69,7 +69,7 @@ class RouteBase:
         except ValueError:
             seconds = -1
         if not 0 <= seconds <= _WAIT:
-            raise Problem.at("?wait", f"must be 0...{_WAIT} seconds, got {quoted(text)}")
+            raise Problem.at("?wait", f"must be from 0 to {_WAIT} seconds, got {quoted(text)}")
         if seconds and task.is_open:
             self.awaited = task
 
@@ -91,9 +91,11 @@ class RouteBase:
             retry_workflow(self.ledger, workflow, {task.ref: payload} if payload else {})
             return self.workflows.advance(workflow)
         if workflow and (task.role == "root" or workflow.root.is_open):
-            raise Problem("wrong-state", f"task {task.id} is a workflow, or a step that cannot be changed without its workflow: "
-                                         "retry or cancel the workflow", id=task.id)
+            raise Problem("wrong-state", (
+                f"task {task.id} is a workflow, or a step that cannot be changed on its own; retry or cancel the workflow instead"
+            ), id=task.id)
         if workflow and is_failed_step and workflow.status != "completed" and any(step.compensation for step in workflow.steps):
-            raise Problem("wrong-state", f"task {task.id} cannot run alone, because compensations may have undone the steps before it: "
-                                         "submit the workflow again", id=task.id)
+            raise Problem("wrong-state", (
+                f"task {task.id} cannot be retried on its own, because compensations may have undone earlier steps; submit the workflow again"
+            ), id=task.id)
         self.ledger.retry(task, payload)

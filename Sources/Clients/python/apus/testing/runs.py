@@ -21,7 +21,7 @@ from apus.worker.handler_loops import HandlerLoops
 from apus.worker.job import chunk_task
 from apus.worker.outcomes import Outcome
 
-from .fields import rfc3339
+from .fields import rfc3339, shown
 from .ledger import Ledger
 from .lifespans import LoopLifespan
 from .problems import JSON, NotInMemory
@@ -231,7 +231,7 @@ class Runner:
             text = encoded.member.decode()
             outcome = json.loads(f"{{{text}}}")
             if attempt.context.stopped == "timeout":
-                message = f"the attempt took longer than its {task.spec.timeout / 1000} s"
+                message = f"the attempt timed out after {shown(task.spec.timeout / 1000)}s"
                 outcome = {"error": {"type": "timeout", "message": message, "retryable": True}}
             if error := outcome.get("error"):
                 self.failures.append(Failure(task.spec.task_type, task.attempt, error["type"], error["message"], task.id))

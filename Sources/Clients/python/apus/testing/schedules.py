@@ -93,7 +93,7 @@ class Schedules:
                     setattr(schedule, member, given[member])
             self._check_together(given, reader)
         else:
-            reader.report("", f"must be an object with cron or interval, and a task, got {kind(body)}")
+            reader.report("", f'must be an object with "task" and either "cron" or "interval", got {kind(body)}')
         if reader.errors:
             raise Problem.of(reader.errors, "schedule")
         if schedule.cron:
@@ -101,8 +101,10 @@ class Schedules:
             try:
                 cron(schedule.cron, schedule.time_zone)
             except zoneinfo.ZoneInfoNotFoundError:
-                raise Problem.at("/time_zone", f"there is no time zone {schedule.time_zone} on this node: expected a name such as "
-                                 "Europe/Zurich, and its file in /usr/share/zoneinfo") from None
+                raise Problem.at("/time_zone", (
+                    f"unknown time zone {schedule.time_zone}; use a name such as Europe/Zurich that is installed in /usr/share/zoneinfo on this "
+                    "node"
+                )) from None
         return schedule
 
     def _value(self, member: str, value: typing.Any, place: str, reader: Reader, schedule: Schedule) -> typing.Any:
@@ -117,10 +119,10 @@ class Schedules:
                 rest = reader.seconds(value, place, HORIZON)
                 return reader.report(place, "must be at least 1 second") if rest is not None and rest < 1000 else rest
             case "time_zone":
-                zone = reader.string(value, place, "the name of a time zone")
+                zone = reader.string(value, place, "a time zone name")
                 if zone is None or _ZONE.fullmatch(zone) and len(zone) <= NAME_BYTES:
                     return zone
-                return reader.report(place, f'must be the name of a time zone, such as "Europe/Zurich" or "UTC", got {quoted(zone)}')
+                return reader.report(place, f'must be a time zone name such as "Europe/Zurich" or "UTC", got {quoted(zone)}')
             case "jitter":
                 return reader.seconds(value, place, DAY)
             case "overlap":
@@ -148,11 +150,11 @@ class Schedules:
     def _check_together(given: JSON, reader: Reader) -> None:
         has_cron, has_interval = given.get("cron") is not None, given.get("interval") is not None
         if has_cron and has_interval:
-            reader.report("/interval", '"cron" is given too: give one of them')
+            reader.report("/interval", 'cannot be combined with "cron"')
         elif not has_cron and not has_interval and not reader.is_wrong("/cron") and not reader.is_wrong("/interval"):
-            reader.report("/cron", 'is required, or "interval"')
+            reader.report("/cron", 'is required unless "interval" is set')
         if given.get("time_zone") is not None and has_interval and not has_cron:
-            reader.report("/time_zone", 'means nothing without "cron": an interval knows no time zone')
+            reader.report("/time_zone", 'applies only to "cron", not to "interval"')
         if given.get("task") is None and not reader.is_wrong("/task"):
             reader.report("/task", "is required")
 

@@ -5,15 +5,16 @@ from __future__ import annotations
 import collections.abc
 import typing
 
-from .explanations import REASONS, waiting
+from .explanations import REASONS, awaits_approval, waiting
 from .fields import HORIZON, NAME, NAME_RULE, Reader, instant, kind, rfc3339
 from .problems import JSON, NotInMemory, Problem, quoted
 from .records import ENDS, STATUSES, Task
 from .route_base import Query, Response, RouteBase
 from .submissions import is_id
 
-_FILTERS = ("status", "queue", "task_type", "schedule", "created_after", "created_before", "text", "waiting", "workflow", "group")
-_LETTER_FILTERS = ("queue", "task_type", "age", "error", "group")
+_FILTERS = ("status", "queue", "task_type", "schedule", "since", "until", "created_after", "created_before", "text", "waiting", "workflow", "group")
+_LETTER_FILTERS = ("queue", "task_type", "age", "since", "until", "error", "group")
+_STATUS_FILTERS = [name for status in STATUSES for name in (("running", status) if status == "processing" else (status,))]
 _PAGE = 1000
 
 
@@ -21,20 +22,20 @@ class SearchRoutes(RouteBase):
     def _filtered(self, query: Query) -> collections.abc.Iterator[Task]:
         """The matching tasks, newest first."""
         if "text" in query or "group" in query:
-            raise NotInMemory("searches by text, and groups of errors")
+            raise NotInMemory("text search or error groups")
         if query.get("waiting", "free") not in REASONS:
             raise Problem.at("?waiting", f"must be one of {', '.join(REASONS)}, got {quoted(query['waiting'])}")
-        statuses = query["status"].split(",") if "status" in query else STATUSES
+        statuses = ["processing" if status == "running" else status for status in query["status"].split(",")] if "status" in query else STATUSES
         for status in statuses:
             if status not in STATUSES:
-                raise Problem.at("?status", f"must be some of {', '.join(STATUSES)}, got {quoted(status)}")
+                raise Problem.at("?status", f"must be one or more of {', '.join(_STATUS_FILTERS)}, got {quoted(status)}")
         if "schedule" in query and not NAME.fullmatch(query["schedule"]):
             raise Problem.at("?schedule", f"{NAME_RULE}, got {quoted(query['schedule'])}")
-        since, until = self._time("created_after", query), self._time("created_before", query)
+        since, until = self._time_range(query, self._name(query, "since", "created_after"), self._name(query, "until", "created_before"))
         labels = {name.removeprefix("metadata."): value for name, value in query.items() if name.startswith("metadata.")}
         names = {name: query[name] for name in ("queue", "task_type", "schedule") if name in query}
         if "cursor" in query and not is_id(query["cursor"]):
-            raise Problem.at("?cursor", f"must be the next_cursor of an earlier page, got {quoted(query['cursor'])}")
+            raise Problem.at("?cursor", f"must be the next_cursor of a previous page, got {quoted(query['cursor'])}")
         for task in sorted(self.ledger.tasks.values(), key=lambda task: task.id, reverse=True):
             if (task.role != "root" and task.status in statuses and self.ledger.find(task.id)
                     and all(getattr(task.spec, name) == value for name, value in names.items())
@@ -44,19 +45,32 @@ class SearchRoutes(RouteBase):
                     and (since is None or task.created_at >= since) and (until is None or task.created_at < until)):
                 yield task
 
+    @staticmethod
+    def _name(query: Query, name: str, alias: str) -> str:
+        """The name under which the query has a parameter that has an alias."""
+        if name in query and alias in query:
+            raise Problem.at(f"?{alias}", f"is an alias of {name}; set only one of them")
+        return alias if alias in query else name
+
+    def _time_range(self, query: Query, start: str = "since", end: str = "until") -> tuple[int | None, int | None]:
+        since, until = self._time(start, query), self._time(end, query)
+        if since is not None and until is not None and until <= since:
+            raise Problem.at(f"?{end}", f"must be later than {start} ({rfc3339(since)})")
+        return since, until
+
     def _time(self, name: str, query: Query) -> int | None:
         if name not in query:
             return None
         time = instant(query[name].replace(" ", "+"))
         if time is None:
-            raise Problem.at(f"?{name}", f"must be a date and time of RFC 3339, such as {rfc3339(self.ledger.now)}, got {quoted(query[name])}")
+            raise Problem.at(f"?{name}", f"must be an RFC 3339 timestamp such as {rfc3339(self.ledger.now)}, got {quoted(query[name])}")
         return time
 
     @staticmethod
     def _limit(query: Query) -> int:
         text = query.get("limit", "50")
         if not text.isdecimal() or not 1 <= int(text) <= _PAGE:
-            raise Problem.at("?limit", f"must be 1...{_PAGE}, got {quoted(text)}")
+            raise Problem.at("?limit", f"must be an integer from 1 to {_PAGE}, got {quoted(text)}")
         return int(text)
 
     def _page(self, tasks: collections.abc.Iterable[Task], limit: int) -> Response:
@@ -66,23 +80,28 @@ class SearchRoutes(RouteBase):
             "next_cursor": found[limit - 1].id if len(found) > limit else None, "searched_until": None, "missing": []}
 
     def GET_tasks(self, query: Query, _: typing.Any) -> Response:
-        self.check(query, *_FILTERS, "limit", "cursor", "metadata.")
+        self.check(query, *_FILTERS, "awaiting_approval", "limit", "cursor", "metadata.")
         limit = self._limit(query)
-        return self._page(self._filtered(query), limit)
+        self._check_flags(query, "awaiting_approval")
+        return self._page((task for task in self._filtered(query) if "awaiting_approval" not in query or awaits_approval(task)), limit)
+
+    @staticmethod
+    def _check_flags(query: Query, *names: str) -> None:
+        for name in names:
+            if query.get(name, "true") != "true":
+                raise Problem.at(f"?{name}", f"must be true or omitted, got {quoted(query[name])}")
 
     def DELETE_tasks(self, query: Query, _: typing.Any) -> Response:
         self.check(query, *_FILTERS, "cursor", "all", "dry_run", "metadata.")
-        for name in ("all", "dry_run"):
-            if query.get(name, "true") != "true":
-                raise Problem.at(f"?{name}", f"must be true, or be left out, got {quoted(query[name])}")
+        self._check_flags(query, "all", "dry_run")
         is_filtered = any(name in _FILTERS or name.startswith("metadata.") for name in query)
         if "all" in query and is_filtered:
-            raise Problem.at("?all", "cannot be given together with a filter")
+            raise Problem.at("?all", "cannot be combined with a filter")
         if "all" not in query and not is_filtered:
-            raise Problem.at("?all", f"must be true to cancel all open tasks; else say which, by {', '.join(_FILTERS)}")
+            raise Problem.at("?all", f"must be true to cancel all unfinished tasks; otherwise filter by {', '.join(_FILTERS)}")
         over = next((status for status in query.get("status", "").split(",") if status in ENDS), None)
         if over:
-            raise Problem.at("?status", f"must be one of open tasks: {over} ones have ended")
+            raise Problem.at("?status", f"cannot include {over}, because only unfinished tasks can be cancelled")
         tasks = [task for task in self._filtered(query) if task.is_open and not task.is_cancel_requested]
         running = sum(task.status == "processing" for task in tasks)
         if "dry_run" not in query:
@@ -96,7 +115,7 @@ class SearchRoutes(RouteBase):
     # Dead letters
 
     def GET_dead_letters(self, query: Query, _: typing.Any) -> Response:
-        self.check(query, "queue", "task_type", "age", "error", "group", "limit", "cursor")
+        self.check(query, *_LETTER_FILTERS, "limit", "cursor")
         limit = self._limit(query)
         names = {name: value for name, value in query.items() if name in ("queue", "task_type", "cursor")}
         return self._page(self._letters(names, query), limit)
@@ -104,17 +123,19 @@ class SearchRoutes(RouteBase):
     def _letters(self, names: Query, query: JSON) -> list[Task]:
         error = query.get("error") or ""
         if "*" in error or "group" in query:
-            raise NotInMemory("groups of dead letters")
+            raise NotInMemory("error groups or wildcards in dead-letter filters")
         latest = self.ledger.now - float(query.get("age") or 0) * 1000
+        since, until = self._time_range(query)
         return [
             task for task in self._filtered(names | {"status": "failed"})
-            if (task.finished_at or 0) <= latest and task.error and (error == task.error["type"] or error in task.error["message"])]
+            if (since or 0) <= (task.finished_at or 0) <= latest and (until is None or (task.finished_at or 0) < until)
+            and task.error and (error == task.error["type"] or error in task.error["message"])]
 
     def GET_dead_letters_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         self.check(query)
         if task.status != "failed":
-            raise Problem("not-found", f"task {task.id} is {task.status}: it is no dead letter", id=task.id)
+            raise Problem("not-found", f"task {task.id} is not a dead letter (status {task.status})", id=task.id)
         return 200, task.document()
 
     def POST_dead_letters_x_retry(self, id: str, query: Query, _: typing.Any) -> Response:
@@ -135,7 +156,7 @@ class SearchRoutes(RouteBase):
 
     @staticmethod
     def _no_letter(task: Task) -> Problem:
-        return Problem("wrong-state", f"task {task.id} is {task.status}: it is no dead letter", id=task.id)
+        return Problem("wrong-state", f"task {task.id} is not a dead letter (status {task.status})", id=task.id)
 
     def POST_dead_letters_retry(self, query: Query, body: typing.Any) -> Response:
         return self._sweep(query, body, "retried", self.retry)
@@ -147,17 +168,20 @@ class SearchRoutes(RouteBase):
         self.check(query)
         names, reader = ("ids", *_LETTER_FILTERS, "all"), Reader()
         if body is not None and not isinstance(body, dict):
-            reader.report("", f"must be an object with some of {', '.join(names)}, got {kind(body)}")
+            reader.report("", f"must be an object with any of {', '.join(names)}, got {kind(body)}")
             body = None
         given: JSON = {}
         for name, value, place in reader.members(body or {}, names):
             if name == "ids":
-                given[name] = value if reader.a(list, value, place, "an array of task ids", or_null=False) else []
+                given[name] = value if reader.a(list, value, place, "an array of task IDs", or_null=False) else []
             elif name == "all":
                 if reader.boolean(value, place) is False:
-                    reader.report(place, "must be true, or be left out")
+                    reader.report(place, "must be true or omitted")
             elif name == "group":
-                raise NotInMemory("groups of errors")
+                raise NotInMemory("error groups")
+            elif name in ("since", "until"):
+                time = reader.time(value, place)
+                given[name] = None if time is None else rfc3339(time)
             elif name == "age":
                 age = reader.seconds(value, place, HORIZON)
                 given[name] = None if age is None else age / 1000
@@ -165,9 +189,11 @@ class SearchRoutes(RouteBase):
                 given[name] = reader.string(value, place)
         filters = {name: value for name, value in given.items() if name != "ids" and value is not None}
         if body and "all" in body and given:
-            reader.report("/all", "cannot be given together with a choice")
+            reader.report("/all", 'cannot be combined with "ids" or a filter')
         if "ids" in given and filters:
-            reader.report("/ids", f"cannot be given together with {', '.join(_LETTER_FILTERS)}")
+            reader.report("/ids", f"cannot be combined with {', '.join(_LETTER_FILTERS)}")
+        if "since" in filters and "until" in filters and filters["until"] <= filters["since"]:
+            reader.report("/until", f"must be later than since ({filters['since']})")
         if reader.errors:
             raise Problem.of(reader.errors, "filter")
         letters = {task.id: task for task in self._letters({name: filters[name] for name in ("queue", "task_type") if name in filters}, filters)}

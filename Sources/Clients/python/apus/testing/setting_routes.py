@@ -41,7 +41,7 @@ class SettingRoutes(RouteBase):
         queue = next((queue for queue in self.GET_queues({}, None)[1]["queues"] if queue["name"] == name), None)
         if queue:
             return 200, queue
-        raise Problem("not-found", f"no task has been submitted to a queue {quoted(name)}, and nothing is set for it")
+        raise Problem("not-found", f"queue {quoted(name)} not found; a queue exists once it has tasks or settings")
 
     def _queue(self, name: str) -> JSON:
         tasks = [task for task in self.ledger.tasks.values() if task.spec.queue == name and task.role != "root"]
@@ -67,9 +67,9 @@ class SettingRoutes(RouteBase):
         reader, listed = Reader(), ", ".join(_SETTINGS)
         changes: JSON = {}
         if not isinstance(body, dict):
-            reader.report("", f"must be an object with some of {listed}, got {kind(body)}")
+            reader.report("", f"must be an object with any of {listed}, got {kind(body)}")
         elif not body:
-            reader.report("", f"nothing to change: give some of {listed}")
+            reader.report("", f"must set at least one of {listed}")
         else:
             changes = {member: None if value is None else self._setting(member, value, place, reader)
                        for member, value, place in reader.members(body, _SETTINGS)}
@@ -101,14 +101,14 @@ class SettingRoutes(RouteBase):
                 return reader.fraction(value, place, 0.001, 1_000_000)
             case "concurrency":
                 return reader.whole(value, place, 1, _LARGEST)
-        raise NotInMemory("max_bytes of queues")
+        raise NotInMemory("the queue setting max_bytes")
 
     # Schedules
 
     def _schedule(self, name: str) -> Schedule:
         if name in self.schedules.all:
             return self.schedules.all[name]
-        raise Problem("not-found", f"there is no schedule {quoted(name)}")
+        raise Problem("not-found", f"schedule {quoted(name)} not found")
 
     def GET_schedules(self, query: Query, _: typing.Any) -> Response:
         self.check(query)
@@ -134,16 +134,16 @@ class SettingRoutes(RouteBase):
 
     def _workflow(self, id: str) -> Workflow:
         if not is_id(id):
-            raise Problem("not-found", f"{quoted(id)} is not the id of a task: ids are UUIDs")
+            raise Problem("not-found", f"{quoted(id)} is not a valid ID; task and workflow IDs are UUIDs")
         if id.lower() in self.workflows.all:
             return self.workflows.all[id.lower()]
-        raise Problem("not-found", f"there is no workflow {id}", id=id)
+        raise Problem("not-found", f"workflow {id} not found", id=id)
 
     def GET_workflows(self, query: Query, _: typing.Any) -> Response:
         others = ("cursor", "status", "text", "messages", "created_after", "created_before")
         self.check(query, "limit", *others)
         if any(name in query for name in others):
-            raise NotInMemory("pages and filters of workflows")
+            raise NotInMemory("paging or filtering the workflow list")
         found = [workflow.summary() for _, workflow in sorted(self.workflows.all.items(), reverse=True)]
         return 200, {"workflows": found[:int(query.get("limit", _PAGE))], "next_cursor": None, "missing": []}
 
@@ -184,6 +184,6 @@ class SettingRoutes(RouteBase):
         workflow = self._workflow(id)
         self.check(query)
         if not workflow.root.is_open:
-            raise Problem("already-finished", f"workflow {id} has ended: nothing is left to cancel", id=id)
+            raise Problem("already-finished", f"workflow {id} has already finished and cannot be cancelled", id=id)
         self.cancel(workflow.root)
         return 202, workflow.document()

@@ -26,7 +26,7 @@ _DEPENDENCIES = 100
 _METADATA = (16, 64, 512)
 _CONTROLS = re.compile(r"[\0-\x1f\x7f]")
 
-NO_KEY = "there is no idempotency_key, in the body or as a header"
+NO_KEY = "requires idempotency_key or an Idempotency-Key header"
 
 #: Takes `types` or `queues` and a name, and returns the defaults for fields that a task omits.
 Defaults = collections.abc.Callable[[str, str], JSON]
@@ -40,7 +40,7 @@ def is_id(text: str) -> bool:
 
 
 def must_be_later(now: int) -> str:
-    return f"must be in the future; it is {rfc3339(now)} now"
+    return f"must be in the future; the current time is {rfc3339(now)}"
 
 
 class Submission:
@@ -57,7 +57,7 @@ class Submission:
         self.window: int | None = None
         self.unique: UniqueFields | None = None
         if not isinstance(body, dict):
-            self.reader.report("", f'must be an object with a "task_type", got {kind(body)}')
+            self.reader.report("", f'must be an object with "task_type", got {kind(body)}')
             return
         for name, value in body.items():
             self._read(name, value, is_scheduled)
@@ -82,14 +82,14 @@ class Submission:
     def _read(self, name: str, value: typing.Any, is_scheduled: bool) -> None:
         place = pointer(name)
         if name not in _FIELDS:
-            return self.reader.report(place, f"unknown field {quoted(name)}" + hint(name, _FIELDS))
+            return self.reader.report(place, "is not a known field" + hint(name, _FIELDS))
         field = _ALIASES.get(name, name)
         if field in self.met:
-            return self.reader.report(place, f'"{self.met[field]}" and "{name}" are the same field: give one of them')
+            return self.reader.report(place, f'is an alias of "{self.met[field]}"; set only one of them')
         self.met[field] = name
         if is_scheduled and field in _OF_ONE_TASK:
             if value is not None:
-                self.reader.report(place, "the task of a schedule cannot have it: each firing is a task of its own, at its time")
+                self.reader.report(place, "is not allowed in a schedule's task")
             return
         read = getattr(self, f"_read_{field}", None)
         given = read(value, place) if read else self._value(field, value, place)
@@ -137,12 +137,12 @@ class Submission:
         if name is None:
             return None
         if not 1 <= len(name.encode()) <= NAME_BYTES or _CONTROLS.search(name):
-            self.reader.report(place, f"must be 1...{NAME_BYTES} bytes without control characters, got {quoted(name)}")
+            self.reader.report(place, f"must be 1 to {NAME_BYTES} bytes long, without control characters, got {quoted(name)}")
             return None
         if name.startswith("apus.") and name not in (WAIT, NESTED):
             if name == "apus.backup":
                 raise NotInMemory("backups")
-            self.reader.report(place, f'types that begin with "apus." are the cluster\'s own, got {quoted(name)}')
+            self.reader.report(place, f'must not start with the reserved prefix "apus.", got {quoted(name)}')
             return None
         return name
 
@@ -156,31 +156,31 @@ class Submission:
             inner = place + pointer(key)
             text = self.reader.string(entry, inner, or_null=False)
             if text is not None and not 1 <= len(key.encode()) <= key_bytes:
-                self.reader.report(inner, f"the key must be 1...{key_bytes} bytes, got {len(key.encode())}")
+                self.reader.report(inner, f"must have a key of 1 to {key_bytes} bytes, got {len(key.encode())}")
             elif text is not None and len(text.encode()) > value_bytes:
                 self.reader.report(inner, f"must be at most {value_bytes} bytes, got {len(text.encode())}")
         return dict(sorted(value.items()))
 
     def _read_depends_on(self, value: typing.Any, place: str) -> list[str] | None:
-        if not self.reader.a(list, value, place, "an array of task ids"):
+        if not self.reader.a(list, value, place, "an array of task IDs"):
             return None
         ids: list[str] = []
         for position, entry in enumerate(value[:_DEPENDENCIES]):
             inner = f"{place}/{position}"
             if isinstance(entry, dict):
                 if (name := self.reader.signal(entry, inner)) and SIGNAL + name in ids:
-                    self.reader.report(inner, "given twice")
+                    self.reader.report(inner, "must not appear more than once")
                 ids += [SIGNAL + name] if name else []
                 continue
-            text = self.reader.string(entry, inner, "the id of a task", or_null=False)
+            text = self.reader.string(entry, inner, "a task ID", or_null=False)
             if text is not None and not is_id(text):
-                self.reader.report(inner, f"must be the id of a task (a UUID), got {quoted(text)}")
+                self.reader.report(inner, f"must be a task ID (a UUID), got {quoted(text)}")
             elif text is not None and text.lower() in ids:
-                self.reader.report(inner, "given twice")
+                self.reader.report(inner, "must not appear more than once")
             elif text is not None:
                 ids.append(text.lower())
         if len(value) > _DEPENDENCIES:
-            self.reader.report(place, f"must name at most {_DEPENDENCIES} tasks")
+            self.reader.report(place, f"must list at most {_DEPENDENCIES} tasks")
         return ids
 
     def _read_unique(self, value: typing.Any, place: str) -> None:
@@ -190,18 +190,22 @@ class Submission:
         spec, reader = self.spec, self.reader
         if spec.task_type == WAIT:
             if is_scheduled:
-                reader.report("/task_type", "a schedule cannot have it: nobody would complete its tasks")
+                reader.report("/task_type", "cannot be apus.wait in a schedule")
             for field in ("delay", "run_at", "ordering_key", "unique"):
                 if field in named:
-                    reader.report(f"/{field}", "a task that a client completes cannot have it")
+                    reader.report(f"/{field}", "is not allowed for a task of type apus.wait")
             if "expires_at" in named and spec.depends_on:
-                reader.report("/expires_at", "give expires_in: it counts from the end of the tasks before it")
+                reader.report("/expires_at", (
+                    "is not allowed for an apus.wait task with dependencies; use expires_in, which counts from when they finish"
+                ))
         elif spec.task_type == NESTED:
             # Imported here, because `graphs` imports this module.
             from .graphs import read_nested
 
             if spec.delivery == "at_most_once":
-                reader.report("/delivery", "a task that waits for a workflow starts twice")
+                reader.report("/delivery", (
+                    "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
+                ))
             for error in read_nested(spec, self.now, defaults):
                 reader.report("/payload" + error["pointer"], error["detail"])
 
@@ -235,15 +239,15 @@ class Submission:
         if not spec.task_type and not any(reader.is_wrong(f"/{name}") for name in ("task_type", "name", "type")):
             reader.report("/task_type", "is required")
         if not spec.depends_on and "on_dependency_failure" in self.met and not reader.is_wrong("/depends_on"):
-            reader.report("/on_dependency_failure", '"depends_on" names no task: leave it out, or name some')
+            reader.report("/on_dependency_failure", 'requires at least one task in "depends_on"')
         for time, rest, attribute in (("run_at", "delay", "delay"), ("expires_at", "expires_in", "expiry")):
             if time not in self.times:
                 continue
             if rest in self.met:
-                reader.report(f"/{time}", f'"{rest}" is given too: give one of them')
+                reader.report(f"/{time}", f'cannot be combined with "{rest}"')
             left = self.times[time] - self.now
             if left > HORIZON * 1000:
-                reader.report(f"/{time}", f"must be within {HORIZON} seconds from now")
+                reader.report(f"/{time}", f"must be at most {HORIZON} seconds in the future")
             elif time == "expires_at" and left <= 0 and spec.key:
                 # It may be a retry of an earlier request, which must still find its task.
                 spec.expiry = 0
@@ -253,4 +257,4 @@ class Submission:
             else:
                 setattr(spec, attribute, max(0, left))
         if spec.expiry is not None and spec.expiry <= spec.delay:
-            reader.report("/expires_at" if "expires_at" in self.times else "/expires_in", "it would expire before it may start")
+            reader.report("/expires_at" if "expires_at" in self.times else "/expires_in", "must be later than the task's start time")

@@ -42,7 +42,7 @@ class TaskRoutes(RouteBase):
         # A body that is not an array is NDJSON with a single line.
         body = body if isinstance(body, list) else [body]
         if len(body) > _BATCH:
-            raise Problem("content-too-large", f"a batch may have {_BATCH} tasks; nothing was accepted")
+            raise Problem("content-too-large", f"a batch can contain at most {_BATCH} tasks; nothing was accepted")
         results: list[JSON] = []
         for entry in body:
             submission = Submission(entry, self.ledger.now, self.defaults)
@@ -71,7 +71,7 @@ class TaskRoutes(RouteBase):
     def DELETE_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         if not task.is_open:
-            raise Problem("already-finished", f"task {task.id} is {task.status}: nothing is left to cancel", id=task.id)
+            raise Problem("already-finished", f"task {task.id} has already finished (status {task.status}) and cannot be cancelled", id=task.id)
         return 200 if self.cancel(task) else 202, task.document()
 
     def PATCH_tasks_x(self, id: str, query: Query, body: typing.Any) -> Response:
@@ -86,9 +86,9 @@ class TaskRoutes(RouteBase):
                     continue
                 given[name] = reader.priority(value, place) if name == "priority" else reader.time(value, place)
                 if name == "run_at" and (given[name] or 0) > self.ledger.now + HORIZON * 1000:
-                    reader.report(place, f"must be within {HORIZON} seconds from now")
+                    reader.report(place, f"must be at most {HORIZON} seconds in the future")
             if not reader.errors and all(value is None for value in given.values()):
-                reader.report("", 'nothing to change: give "priority", "run_at", or both')
+                reader.report("", 'must set "priority", "run_at" or both')
         else:
             reader.report("", f'must be an object with "priority" or "run_at", got {kind(body)}')
         if reader.errors:
@@ -113,7 +113,9 @@ class TaskRoutes(RouteBase):
             return 200, {"parents": task.document()["parents"], "next_cursor": None}
         workflow = self.workflows.all[task.workflow or ""]
         if not workflow.root.is_open:
-            raise Problem("result-expired", f"task {task.id}, or its workflow, has ended: its parents are not kept", id=task.id)
+            raise Problem("result-expired", (
+                f"the dependencies of task {task.id} are no longer stored, because the task or its workflow has finished"
+            ), id=task.id)
         parents = [parent for parent in workflow.parents(task) if parent["id"] > query.get("cursor", "")]
         return 200, {"parents": parents[:_PAGE], "next_cursor": parents[_PAGE - 1]["id"] if len(parents) > _PAGE else None}
 

@@ -13,14 +13,20 @@ from .submissions import Submission
 
 _TOPIC = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
 _PATTERN = re.compile(r"([\w-]+|\*|#)(\.([\w-]+|\*|#))*", re.ASCII)
-_TOPIC_RULE = "must be words of letters, digits, _ and - with dots between them, 255 bytes at most"
+_TOPIC_RULE = "must be at most 255 bytes of dot-separated words made of letters, digits, _ and -"
 _PLACE = re.compile(r"\{\{(.*?)\}\}")
 #: Fields that a subscription's task cannot have, with the reason.
 _LATER = {
-    "run_at": "give delay: it counts from the message", "expires_at": "give expires_in: it counts from the message",
-    "idempotency_key": "belongs to the message", "idempotency_window": "belongs to the message",
-    "ordering_key": "is not possible: the tasks of a message are accepted together", "depends_on": "is not possible",
-    "on_dependency_failure": "is not possible"}
+    "run_at": "is not allowed in a subscription; use delay, which counts from when the message is published", "expires_at": (
+        "is not allowed in a subscription; use expires_in, which counts from when the message is published"
+    ),
+    "idempotency_key": (
+        "is not allowed in a subscription; set it on the published message"
+    ), "idempotency_window": "is not allowed in a subscription; set it on the published message",
+    "ordering_key": (
+        "is not allowed in a subscription, because the tasks of a message are accepted together"
+    ), "depends_on": "is not allowed in a subscription",
+    "on_dependency_failure": "is not allowed in a subscription"}
 
 
 def _fits(pattern: list[str], topic: list[str]) -> bool:
@@ -63,7 +69,7 @@ class TopicRoutes(RouteBase):
     def _subscription(self, name: str) -> JSON:
         if name in self.subscriptions:
             return self.subscriptions[name]
-        raise Problem("not-found", f"there is no subscription {quoted(name)}{hint(name, self.subscriptions)}")
+        raise Problem("not-found", f"subscription {quoted(name)} not found{hint(name, self.subscriptions)}")
 
     def GET_subscriptions(self, query: Query, _: typing.Any) -> Response:
         self.check(query)
@@ -86,14 +92,14 @@ class TopicRoutes(RouteBase):
         reader = Reader()
         given: JSON = {}
         if not isinstance(body, dict):
-            reader.report("", f"must be an object with some of topic, task, got {kind(body)}")
+            reader.report("", f"must be an object with any of topic, task, got {kind(body)}")
         for member, value, place in reader.members(body if isinstance(body, dict) else {}, ("topic", "task")):
             if member == "task":
-                given[member] = value if reader.a(dict, value, place, 'an object with a "task_type"') else None
+                given[member] = value if reader.a(dict, value, place, 'an object with "task_type"') else None
                 continue
             given[member] = reader.string(value, place)
             if given[member] is not None and not (_PATTERN.fullmatch(given[member]) and len(given[member]) <= 255):
-                reader.report(place, f"{_TOPIC_RULE}; * stands for one word, # for any number, got {quoted(given[member])}")
+                reader.report(place, f"{_TOPIC_RULE} (* matches one word, # matches any number of words), got {quoted(given[member])}")
         if given.get("task") is not None:
             self._check_task(given["task"], reader)
         if not reader.errors:
@@ -115,8 +121,8 @@ class TopicRoutes(RouteBase):
             reader.report(f"/task{error['pointer']}", error["detail"])
         for path in _PLACE.findall(submission.spec.payload):
             if path.replace(" ", "").split(".")[0] not in ("payload", "topic"):
-                places = "a message has {{payload}}, members as {{payload.order.id}}, and {{topic}}"
-                reader.report("/task/payload", f"has {{{{{path}}}}}: {places}")
+                places = "{{topic}}, {{payload}}, or a field such as {{payload.order.id}}"
+                reader.report("/task/payload", f"has the unknown placeholder {{{{{path}}}}}; use {places}")
                 break
         if not reader.errors:
             self.ledger.check_types(submission.spec, "/task")
@@ -128,10 +134,10 @@ class TopicRoutes(RouteBase):
         reader, names = Reader(), ("payload", "data", "priority", "idempotency_key", "idempotency_window")
         given: JSON = dict.fromkeys(names)
         if not isinstance(body, dict):
-            reader.report("", f"must be an object with some of {', '.join(names)}, got {kind(body)}")
+            reader.report("", f"must be an object with any of {', '.join(names)}, got {kind(body)}")
         else:
             if "payload" in body and "data" in body:
-                reader.report("/data", '"payload" and "data" are the same field: give one of them')
+                reader.report("/data", 'must not be set twice; "data" is an alias of "payload"')
             for name, value, place in reader.members(body, names):
                 given[name] = reader.priority(value, place) if name == "priority" else value
         if reader.errors:

@@ -71,7 +71,8 @@ class Transport:
 
         async def reason(steps: typing.Any, id: str) -> str:
             said = str(await reason_there(steps, id))
-            return f"{said}. The time stands still: advance() moves it" if "run_at" in said else said
+            is_scheduled = said.startswith(": Scheduled") or "Next retry" in said
+            return f"{said} The test clock does not move by itself; call advance()." if is_scheduled else said
 
         async def rest_async(seconds: float) -> None:
             clock.wait(seconds)

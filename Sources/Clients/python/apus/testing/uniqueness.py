@@ -26,7 +26,7 @@ class UniqueFields:
     def read(cls, value: typing.Any, place: str, reader: Reader) -> UniqueFields | None:
         if isinstance(value, str):
             return cls(reader, Unique(value)) if reader.text(value, place, KEY_BYTES) else None
-        if not reader.a(dict, value, place, 'a key, or an object with "key"'):
+        if not reader.a(dict, value, place, 'a string or an object with "key"'):
             return None
         members = reader.members(value, ["key", "on_repeat", *_MODES], place)
         given = {name: cls._member(name, member, inner, reader) for name, member, inner in members}
@@ -37,7 +37,7 @@ class UniqueFields:
             reader.report(f"{place}/key", "is required")
         for name, mode in _MODES.items():
             if name in given and mode != given.get("on_repeat", "keep"):
-                reader.report(f"{place}/{name}", f'is only for "on_repeat": "{mode}"')
+                reader.report(f"{place}/{name}", f'requires "on_repeat": "{mode}"')
         align = given.pop("align", None)
         return None if reader.is_wrong(place) else cls(reader, Unique(**given), align)
 
@@ -59,23 +59,23 @@ class UniqueFields:
         reader, unique = self.reader, self.unique
         for field in ("ordering_key", "depends_on"):
             if field in named:
-                reader.report("/unique", f'"{field}" is given too: a task that takes others in cannot have it')
+                reader.report("/unique", f'cannot be combined with "{field}"')
         try:
             unique.key = re.sub(r"\{\{(.*?)\}\}", lambda place: _text(place[1].replace(" ", ""), spec.payload), unique.key)
         except LookupError as error:
-            return reader.report("/unique/key", f"names {quoted(error.args[0])}, which the task does not have")
+            return reader.report("/unique/key", f"refers to {quoted(error.args[0])}, which is not a field of the payload")
         if not 1 <= len(unique.key.encode()) <= KEY_BYTES:
-            return reader.report("/unique/key", f"must be 1...{KEY_BYTES} bytes with the values of the payload")
+            return reader.report("/unique/key", f"must be 1 to {KEY_BYTES} bytes long after payload values are substituted")
         if self.align:
             if named & {"delay", "run_at"}:
-                reader.report("/unique/align", 'says when the task starts: leave "delay" and "run_at" out')
+                reader.report("/unique/align", 'cannot be combined with "delay" or "run_at", because it sets the start time')
             spec.delay = self.align - now % self.align
             unique.window = now + spec.delay
         if unique.at_most is not None:
             spec.delay = min(spec.delay, unique.at_most)
         if unique.on_repeat == "append":
             if len(spec.payload) + 2 > PAYLOAD_BYTES:
-                return reader.report("/payload", f"must be at most {PAYLOAD_BYTES - 2} bytes to fit an array")
+                return reader.report("/payload", f'must be at most {PAYLOAD_BYTES - 2} bytes with "on_repeat": "append"')
             spec.payload = f"[{spec.payload}]"
         spec.unique, spec.ordering_key = unique, f"\0unique/{spec.queue}\n{spec.task_type}\n{unique.key}"
 

@@ -69,7 +69,7 @@ class WaitingLedger(Ledger):
     def retry(self, task: Task, payload: str | None = None) -> None:
         is_signal = task.spec.task_type == WAIT and task.spec.unique is not None
         if not task.is_open and task.status != "completed" and (is_signal or not payload) and self._is_superseded(task, is_signal):
-            successor = "a newer task represents its signal" if is_signal else "a newer submission with its unique key has replaced it"
+            successor = "a newer task represents its signal" if is_signal else "a newer submission with the same deduplication key replaced it"
             raise Problem("wrong-state", f"task {task.id} is obsolete: {successor}", id=task.id)
         super().retry(task, payload)
 
@@ -129,9 +129,9 @@ class WaitingLedger(Ledger):
         awaited = {name: each for name, each in awaited.items() if name not in {one.signal or (one.id,) for one in new}}
         awaited |= {each.signal or (each.id,): each for each in new}
         objection = (
-            "it may be started only once, and the next attempt would be a second start" if task.spec.delivery == "at_most_once"
-            else "it waits for itself" if any(each.id == task.id for each in new)
-            else f"one run may wait for {_AWAITED} different tasks and signals" if len(awaited) > _AWAITED else None)
+            "an at-most-once task cannot wait, because resuming would start it a second time" if task.spec.delivery == "at_most_once"
+            else "a task cannot wait for itself" if any(each.id == task.id for each in new)
+            else f"a task can wait for at most {_AWAITED} different tasks and signals in one run" if len(awaited) > _AWAITED else None)
         if objection:
             return self._fail(task, {"type": "cannot_wait", "message": objection, "retryable": False})
         if "checkpoint" in wait:

@@ -18,7 +18,7 @@ def _lifetime(query: Query, default: int) -> int:
     """`?ttl`, in seconds."""
     seconds = query.get("ttl", f"{default}")
     if not seconds.isdecimal() or not 1 <= int(seconds) <= HORIZON:
-        raise Problem.at("?ttl", f"must be 1...{HORIZON} seconds, got {quoted(seconds)}")
+        raise Problem.at("?ttl", f"must be from 1 to {HORIZON} seconds, got {quoted(seconds)}")
     return int(seconds)
 
 
@@ -35,17 +35,17 @@ class WaitingRoutes(RouteBase):
         reader = Reader()
         given = {name: value for name, value, _ in reader.members(body, names)} if reader.a(dict, body, "", "an object") else {}
         if reader.errors:
-            raise Problem.of(reader.errors, what, "nothing was done")
+            raise Problem.of(reader.errors, what, "nothing was changed")
         return given
 
     def _resolve(self, id: str, query: Query, result: str | None, error: JSON | None) -> Response:
         task = self.task(id)
         self.check(query)
         if task.spec.task_type != WAIT:
-            raise Problem("wrong-state", f"task {task.id} is run by a handler: clients end only tasks of the type {WAIT}", id=task.id)
+            raise Problem("wrong-state", f"task {task.id} is run by a handler; only {WAIT} tasks can be completed or failed manually", id=task.id)
         if is_recorded := task.is_open:
             if not self.ledger.has_met_dependencies(task):
-                raise Problem("wrong-state", f"task {task.id} is not at its turn: tasks that it depends on have not ended", id=task.id)
+                raise Problem("wrong-state", f"task {task.id} cannot be completed or failed until its dependencies have finished", id=task.id)
             self.ledger.resolve(task, result, error)
         return 200, {"id": task.id, "status": task.status, "recorded": is_recorded}
 
@@ -63,9 +63,9 @@ class WaitingRoutes(RouteBase):
         self.check(query, "name", "ttl")
         seconds, name = _lifetime(query, DAY), query.get("name")
         if name is not None and not 1 <= len(name.encode()) <= KEY_BYTES:
-            raise Problem.at("?name", f"must be 1...{KEY_BYTES} bytes, got {len(name.encode())}")
+            raise Problem.at("?name", f"must be 1 to {KEY_BYTES} bytes long, got {len(name.encode())}")
         if len(content) > _FILE_BYTES:
-            raise Problem("content-too-large", f"the body may have {_FILE_BYTES} bytes")
+            raise Problem("content-too-large", f"the request body must be at most {_FILE_BYTES} bytes")
         task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}))
         self.ledger.resolve(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
         return 201, {
@@ -76,7 +76,7 @@ class WaitingRoutes(RouteBase):
         task = self.ledger.tasks.get(id.lower())
         file = json.loads(task.result) if task and task.result else None
         if not isinstance(file, dict) or not file.keys() >= {"content_type", "base64"}:
-            raise Problem("not-found", f"there is no file {id}; it never was, or its time was over long ago", id=id)
+            raise Problem("not-found", f"file {id} not found; the ID is wrong, or the file has expired", id=id)
         if not self.ledger.find(id.lower()):
-            raise Problem("result-expired", f"file {id} is not kept any more", id=id)
+            raise Problem("result-expired", f"file {id} is no longer stored", id=id)
         return 200, base64.b64decode(file["base64"])

@@ -29,10 +29,10 @@ def new_payloads(body: typing.Any) -> dict[str, str]:
     reader = Reader()
     payloads: dict[str, str] = {}
     for _, steps, place in reader.members(body, ["tasks"]) if reader.a(dict, body, "", 'an object with "tasks"') else ():
-        if reader.a(dict, steps, place, "an object with a member for each ref"):
+        if reader.a(dict, steps, place, "an object keyed by step ref"):
             payloads = {ref: text for ref, step, inner in reader.members(steps, steps, place) if (text := new_payload(step, reader, inner))}
             if len(payloads) > _PAYLOADS:
-                reader.report(place, f"may name {_PAYLOADS} steps")
+                reader.report(place, f"must list at most {_PAYLOADS} steps")
     if reader.errors:
         raise Problem.of(reader.errors, "retry")
     return payloads
@@ -42,13 +42,15 @@ def retry_workflow(ledger: Ledger, workflow: Workflow, payloads: dict[str, str],
     root, steps = workflow.root, workflow.steps
     failed = {step.ref: step for step in steps if not step.is_open and step.status != "completed"}
     if not root.is_open and root.status != "failed" and not (is_nested and root.status == "cancelled"):
-        raise Problem("already-finished", f"workflow {root.id} is {root.status}: submit it again", id=root.id)
+        raise Problem("already-finished", f"workflow {root.id} cannot be retried (status {root.status}); submit it again", id=root.id)
     if root.is_open and (not failed or workflow.status not in ("running", "paused")):
-        raise Problem("wrong-state", f"workflow {root.id} has no failed step, or is undoing its steps: ask when it has ended", id=root.id)
+        raise Problem("wrong-state", (
+            f"workflow {root.id} has no failed step or is still running compensations; retry after it has finished"
+        ), id=root.id)
     if root.run > _MAX_RETRIES:
-        raise Problem("wrong-state", f"workflow {root.id} was retried {_MAX_RETRIES} times: submit it again", id=root.id)
+        raise Problem("wrong-state", f"workflow {root.id} has reached the limit of {_MAX_RETRIES} retries; submit it again", id=root.id)
     if payloads.keys() - failed.keys():
-        raise Problem.at("/tasks", "names a step that the workflow does not have, or that has not failed")
+        raise Problem.at("/tasks", "must list only failed steps of this workflow")
     for ref, payload in payloads.items():
         failed[ref].spec.payload = payload
     undone = _undone(workflow)

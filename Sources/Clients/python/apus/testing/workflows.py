@@ -122,8 +122,10 @@ class Workflows:
             fingerprint, id, _ = known
             if fingerprint != graph.fingerprint or id not in self.all:
                 raise Problem(
-                    "key-conflict", f"this idempotency key was used for another request: task {id}; nothing was accepted. Use a new key for "
-                    "a new task", id=id)
+                    "key-conflict", (
+                        f"this idempotency key was already used for a different request (task {id}); use a new key for a new task; nothing was "
+                        "accepted"
+                    ), id=id)
             return self.all[id], True
         id = self.ledger.new_id()
         metadata = {} if graph.name is None else {"name": graph.name}
@@ -151,7 +153,7 @@ class Workflows:
     def _check_room(workflow: Workflow, steps: list[Step]) -> None:
         id = workflow.root.id
         if not workflow.root.is_open or workflow.status != "running" or not any(task.is_open for task in workflow.tasks):
-            raise Problem("wrong-state", f"workflow {id} is about to end, or has ended: it takes no more tasks", id=id)
+            raise Problem("wrong-state", f"cannot add tasks to workflow {id}, because it is finishing or has finished", id=id)
         groups = [spec.group for spec in (*(task.spec for task in workflow.tasks), *(step.spec for step in steps))]
         if groups.count(None) > _TASKS or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
             raise Problem.at("/tasks", f"{GROUP_RULE}; nothing was added")
@@ -160,13 +162,13 @@ class Workflows:
         specs = [step.spec for step in steps] + [step.compensation for step in steps if step.compensation] + list(callbacks.values())
         unknown = sorted({name for spec in specs for name in (spec.task_type, *spec.nested_types) if not self.ledger.knows(name)})
         if unknown:
-            raise unknown_types(unknown, self.ledger.known(), "/tasks", "unknown task types")
+            raise unknown_types(unknown, self.ledger.known(), "/tasks", "names an unknown task type")
         for place, step in enumerate(steps):
             missing = [position for position, id in enumerate(step.spec.depends_on) if not self.ledger.exists(id)]
             if missing:
-                raise Problem("invalid-input", "a task depends on tasks that do not exist; nothing was accepted", [
+                raise Problem("invalid-input", "a step depends on tasks that do not exist; nothing was accepted", [
                     {"pointer": f"/tasks/{place}/depends_on/{position + len(step.parents)}",
-                     "detail": "neither a task of this workflow nor one that exists"} for position in missing])
+                     "detail": "must be a step of this workflow or the ID of an existing task"} for position in missing])
 
     def _add(self, workflow: Workflow, steps: list[Step]) -> None:
         ids = [self.ledger.new_id() for _ in steps]
@@ -236,7 +238,7 @@ class Workflows:
             group, policy = step.spec.after_group or "", step.spec.on_group_failure
             failure = gate if gate and not gate.is_open else None if policy == "run" else workflow.broken.get(group)
             if failure:
-                message = f"task {failure.id}, of the group that it waits for, has not completed"
+                message = f"task {failure.id} in the group that this step depends on did not complete"
                 step.error = {"type": "dependency_failed", "message": message, "retryable": False} if policy == "fail" else None
                 self.ledger.end(step, "failed" if policy == "fail" else "cancelled")
                 return True
@@ -299,7 +301,9 @@ class Workflows:
         root = workflow.root
         if has_failed:
             first = workflow.failed_by or failed[0]
-            message = f'step "{first.ref}" ({first.id}) is {first.status}' + (f": {first.error['type']}" if first.error else "")
+            message = (
+                f"step \"{first.ref}\" ({first.id}) {'was cancelled' if first.status == 'cancelled' else first.status}"
+            ) + (f": {first.error['type']}" if first.error else "")
             broken = [task.ref for task in workflow.tasks if task.role == "compensation" and task.status != "completed"]
             if broken:
                 message += f"; not compensated: {', '.join(broken[:20])}"
