@@ -37,9 +37,11 @@ public struct NodeOptions: Sendable {
     /// The variables are `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`,
     /// `APUS_REDIS` (or `APUS_REGISTRY`), `APUS_SEEDS`, `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_TRUSTED_NETWORK` (or
     /// `APUS_OPEN`), `APUS_TOKENS` and `APUS_SLOTS`.
-    public static func fromEnvironment() -> NodeOptions {
+    public static func fromEnvironment() -> NodeOptions { from(environment: ProcessInfo.processInfo.environment) }
+
+    package static func from(environment: [String: String]) -> NodeOptions {
         func said(_ name: String) -> String? {
-            ProcessInfo.processInfo.environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
+            environment["APUS_\(name)"].flatMap { $0.isEmpty ? nil : $0 }
         }
         func list(_ name: String) -> [String] {
             (said(name) ?? "").split(separator: ",").map { $0.trimmingCharacters(in: .whitespaces) }
