@@ -209,7 +209,7 @@ struct FileTests {
             let lock = try DirectoryLock(directory)
             let conflict = #expect(throws: DirectoryLock.Conflict.self) { _ = try DirectoryLock(directory) }
             #expect(conflict?.holder == getpid())
-            #expect(conflict?.description.contains("pid \(getpid())") == true)
+            #expect(conflict?.description.contains("in use by process \(getpid())") == true)
             lock.release()
             lock.release()
             let again = try DirectoryLock(directory)

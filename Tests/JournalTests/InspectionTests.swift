@@ -8,7 +8,7 @@ import Testing
 struct InspectionTests {
     @Test func anEmptyFolderIsSaidToBeEmpty() throws {
         let inspection = try JournalInspection(MemoryVolume(VirtualScheduler()))
-        #expect(inspection.text() == "There is no journal here: a start begins an empty one.\n")
+        #expect(inspection.text() == "No journal found. The node will create an empty one when it starts.\n")
         #expect(inspection.owner == nil && inspection.refusal == nil)
     }
 
@@ -24,15 +24,15 @@ struct InspectionTests {
             try JournalInspection(bench.volume).text() == """
                 Journal of node-1, store 0123456789abcdef
 
-                segment                   bytes  groups  records  in records  first written             last written
-                journal-0000000000000001    856       2        2         600  2023-11-14T22:13:21.000Z  \
+                segment                   bytes  groups  records  record bytes  first written             last written
+                journal-0000000000000001    856       2        2           600  2023-11-14T22:13:21.000Z  \
                 2023-11-14T22:13:21.000Z
-                journal-0000000000000002    548       2        1         300  2023-11-14T22:13:21.000Z  \
+                journal-0000000000000002    548       2        1           300  2023-11-14T22:13:21.000Z  \
                 2023-11-14T22:13:21.000Z
 
-                No complete snapshot: the records begin with the first one ever
-                Known to have been durable: up to journal-0000000000000002 offset 492
-                Intact: a start goes on with it
+                No complete snapshot: the journal contains every record since it was created
+                Synced to disk at least up to journal-0000000000000002 offset 492
+                Intact: the node can start from this journal
 
                 """)
         #expect(bench.volume.log.count == bench.volume.completed)
@@ -55,7 +55,8 @@ struct InspectionTests {
         #expect(torn.refusal == nil)
         #expect(
             torn.text().contains(
-                "A start cuts a torn tail: \(file) ends in \(size - 10) bytes, from offset \(128 + 2 * size)"))
+                "The node will discard an incomplete write when it starts: "
+                    + "the last \(size - 10) bytes of \(file), from offset \(128 + 2 * size)"))
 
         var damaged = content
         damaged[128 + size + 80] ^= 1
@@ -70,9 +71,9 @@ struct InspectionTests {
         #expect(inspection.segments[0].intactAfterFlaw == 128 + 2 * size)
         #expect(
             inspection.text().contains(
-                "\(file) offset \(offset): the checksum of a group's body is wrong; the next intact group is at offset "
+                "\(file) offset \(offset): checksum mismatch in a record group; the next intact record group is at offset "
                     + "\(128 + 2 * size)\n"))
-        #expect(inspection.text().contains("A start refuses it: \(file) is damaged at offset \(offset): "))
+        #expect(inspection.text().contains("The node will refuse to start: \(file) is damaged at offset \(offset): "))
         #expect(bench.volume.log.count == operations, "an inspection changes nothing")
     }
 

@@ -301,7 +301,7 @@ struct JournalTests {
                 try Journal.recover(bench.volume, identity: other, item: { _ in })
             }
             #expect(refusal == .foreign(file: SegmentName.of(1), owner: owner, expected: other))
-            #expect(refusal?.description.contains("belongs to the node node-1, store 0123456789abcdef") == true)
+            #expect(refusal?.description.contains("belongs to node node-1 (store 0123456789abcdef)") == true)
         }
     }
 

@@ -127,6 +127,6 @@ private func accepts(_ bytes: [UInt8]) -> Bool { failure(of: bytes) == nil }
 
     /// Foundation takes a zero byte among the first four for UTF-16 or UTF-32, and allows a comma before the end.
     private func isKnownDifference(_ bytes: [UInt8]) -> Bool {
-        bytes.prefix(4).contains(0) || failure(of: bytes)?.reason == "a comma before the end"
+        bytes.prefix(4).contains(0) || failure(of: bytes)?.reason == "trailing comma"
     }
 }

@@ -68,7 +68,7 @@ import Testing
         figure.entries = 40
         #expect(
             figure.complaint(of: "node-1")
-                == "node-1 has 40 task types of 50 that may be: beyond, new ones are refused; remove one")
+                == "node-1 has 40 task types and rejects new ones at the limit of 50; remove one")
         figure.cure = nil
         #expect(figure.complaint(of: "node-1") == nil)
     }

@@ -40,7 +40,7 @@ struct HostileServerTests {
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
             guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
-            #expect(text.contains("no valid reply"))
+            #expect(text.contains("an invalid reply"))
         }
     }
 
@@ -60,7 +60,7 @@ struct HostileServerTests {
             guard case .disconnected(.malformed(let text))? = events.first(where: \.isDisconnection) else {
                 return unexpected(events)
             }
-            #expect(text.contains("nothing was asked"))
+            #expect(text.contains("without a pending command"))
             #expect(events.contains { $0.isConnection })
         }
     }
@@ -74,7 +74,7 @@ struct HostileServerTests {
         try await withRegistry(url: "redis://127.0.0.1:\(server.port)") { fixture in
             let events = try await fixture.events.wait(count: 1)
             guard case .disconnected(.malformed(let text)) = events[0] else { return unexpected(events) }
-            #expect(text.contains("over \(Limits.registryReplyBytes) bytes"))
+            #expect(text.contains("larger than \(Limits.registryReplyBytes) bytes"))
         }
     }
 

@@ -346,7 +346,7 @@ struct RedisRegistryTests {
             #expect(answers.values == [])
         }
         let told = try await answers.wait(count: 1)
-        #expect(told[0].contains("--registry"))
+        #expect(told[0].contains("--redis"))
         await loop.shutdown()
     }
 }

@@ -24,11 +24,11 @@ struct RedisURLTests {
     }
 
     @Test(arguments: [
-        ("", "scheme"), ("localhost:6379", "scheme"), ("http://h", "unknown scheme"), ("redis://h?ca=x", "TLS"),
+        ("", "scheme"), ("localhost:6379", "scheme"), ("http://h", "unsupported scheme"), ("redis://h?ca=x", "TLS"),
         ("redis://", "no host"), ("redis://:6379", "no host"), ("redis://h:0", "port"), ("redis://h:65536", "port"),
         ("redis://h:-1", "port"), ("redis://h:+1", "port"), ("redis://h:", "port"), ("redis://h/x", "database"),
         ("redis://h/-1", "database"), ("redis://h/99999999999999999999", "database"), ("redis://h/0?x=1", "query"),
-        ("redis://me@h", "without a password"), ("redis://:a%4@h", "%"), ("redis://:%+1@h", "%"),
+        ("redis://me@h", "but no password"), ("redis://:a%4@h", "%"), ("redis://:%+1@h", "%"),
         ("redis://:%FF@h", "UTF-8"), ("redis://::1", "brackets"), ("redis://[::1", "bracket"),
         ("redis://a b", "character"), ("rediss://h?x=1", "ca=FILE"), ("rediss://h?ca=", "ca=FILE"),
         ("rediss://h?ca=a&ca=b", "once"), ("rediss://h?key=a", "without cert"), ("rediss://h#a", "fragment"),

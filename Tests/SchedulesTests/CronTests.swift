@@ -44,10 +44,11 @@ private func zone(_ name: String) throws -> TimeZoneRules {
     @Test(arguments: [
         ("", "5 fields"), ("* * * *", "has 4"), ("* * * * * * *", "has 7"), ("60 * * * *", "minute \"60\""),
         ("* 24 * * *", "hour"), ("* * 0 * *", "day"), ("* * * 13 *", "month"), ("* * * * 8", "weekday"),
-        ("* * * foo *", "or a name such as jan"), ("5-1 * * * *", "goes backward"), ("*/0 * * * *", "no step"),
-        ("1//2 * * * *", "two steps"), ("1,,2 * * * *", "minute"), ("+1 * * * *", "minute"),
-        ("1-2-3 * * * *", "no range"),
-        ("0 0 30 2 *", "never comes"), ("0 0 31 4,6,9,11 *", "never comes"), ("@reboot", "there is no @reboot"),
+        ("* * * foo *", "or a name such as jan"), ("5-1 * * * *", "is reversed"), ("*/0 * * * *", "invalid step"),
+        ("1//2 * * * *", "more than one step"), ("1,,2 * * * *", "minute"), ("+1 * * * *", "minute"),
+        ("1-2-3 * * * *", "not a valid range"),
+        ("0 0 30 2 *", "never matches"), ("0 0 31 4,6,9,11 *", "never matches"),
+        ("@reboot", "unknown cron shortcut @reboot"),
         (String(repeating: "1,", count: 200) + "1 * * * *", "256 bytes"), ("99999999999999999999 * * * *", "minute"),
     ])
     func whatIsNoneIsRefusedAndSaysWhy(expression: String, reason: String) throws {

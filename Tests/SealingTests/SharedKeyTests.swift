@@ -107,7 +107,7 @@ import Testing
         for _ in 0...updates { try [UInt8]([1]).withUnsafeBytes { try a.write($0) } }
         let (bytes, failure) = read(a.takeOutput(), by: b)
         #expect(bytes.count == 17)
-        #expect(failure == (updates == 16 ? nil : "more than 16 key updates in a row"))
+        #expect(failure == (updates == 16 ? nil : "the peer sent more than 16 consecutive TLS key updates"))
     }
 
     @Test func recordsAreSecretAndAChangedOneIsRefused() throws {

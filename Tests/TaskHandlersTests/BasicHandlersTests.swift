@@ -130,7 +130,7 @@ import Testing
 
     @Test func failDescribesItsFailure() async throws {
         let plain = try await work.failure("fail", "null")
-        #expect(plain == HandlerError(type: "asked_to_fail", message: "asked to fail", isRetryable: true))
+        #expect(plain == HandlerError(type: "asked_to_fail", message: "failed on purpose", isRetryable: true))
         let other = try await work.failure("fail", "{\"message\":\"broken\",\"retryable\":false}")
         #expect(other == HandlerError(type: "asked_to_fail", message: "broken", isRetryable: false))
     }

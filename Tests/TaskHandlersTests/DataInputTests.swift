@@ -61,11 +61,11 @@ import Testing
         (#"[{"a":9},{"a":"100"},{"a":"n/a"}]"#, "", #""missing": ["n/a"]"#),
         (#"[{"a":"1.234","b":"2,5"},{"a":"9","b":"1,5"}]"#, "", #""decimal""#),
         (#"[{"a":"x"}]"#, #""types":{"a":"number"}"#, #""x" in row 1"#),
-        (#"[{"a":1}]"#, #""types":{"b":"number"}"#, #"payload.input.types names the column "b""#),
+        (#"[{"a":1}]"#, #""types":{"b":"number"}"#, #"payload.input.types refers to unknown column "b""#),
         (#"{"data":[{"a":1}]}"#, "", #"set "record_path": "data""#),
         (#"{"n":1,"result":{"items":[{"a":1}]}}"#, #""record_path":"items""#, #"set "record_path": "result.items""#),
-        (#"[{"a":9},{"a":"n/a"}]"#, "", #""missing": ["n/a"]"#), ("[\n{},\n]", "", "in line 3"),
-        (#"{"data":7}"#, #""record_path":"data""#, "leads to a number, expected an array"),
+        (#"[{"a":9},{"a":"n/a"}]"#, "", #""missing": ["n/a"]"#), ("[\n{},\n]", "", ", line 3)"),
+        (#"{"data":7}"#, #""record_path":"data""#, "points to a number, expected an array"),
     ])
     func unclearJSONIsRejectedWithTheFix(text: String, options: String, message: String) async throws {
         let error = try await work.failure("data", payload("json", text, options, Self.max))

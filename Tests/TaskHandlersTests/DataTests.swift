@@ -108,28 +108,28 @@ import Testing
     }
 
     @Test(arguments: [
-        ("{\"input\":{\"format\":\"csv\",\"text\":\"a,b\\n1\\n\"}}", "the record in line 2 has 1 fields, expected 2"),
+        ("{\"input\":{\"format\":\"csv\",\"text\":\"a,b\\n1\\n\"}}", "the record on line 2 has 1 fields, expected 2"),
         (
             "{\"input\":{\"format\":\"csv\",\"text\":\"a\\n\\\"x\\ny\\\"\\n\\\"b\"}}",
-            "line 4 has a quote that is not closed"
+            "line 4 has an unclosed quote"
         ),
         (
             "{\"input\":{\"format\":\"csv\",\"text\":\"a\\n\\\"x\\\"y\\n\"}}",
-            "line 2 has something after a closing quote"
+            "line 2 has characters after a closing quote"
         ),
-        ("{\"input\":{\"format\":\"csv\",\"text\":\"a,a\\n\"}}", "the column \"a\" twice"),
+        ("{\"input\":{\"format\":\"csv\",\"text\":\"a,a\\n\"}}", "duplicate column \"a\""),
         ("{\"input\":{\"format\":\"csv\",\"text\":\"\"}}", "no header and no rows"),
         (
             "{\"input\":{\"format\":\"csv\",\"text\":\"a\\n2\\n10\\n1e999\\n\"},\"sort\":[{\"column\":\"a\"}]}",
-            "\"1e999\" in row 3 is no number like the others, or too large"
+            "\"1e999\" in row 3 is too large or not formatted like the other numbers"
         ),
         ("{\"input\":{\"format\":\"csv\"}}", "exactly one of text, file, file_id and rows"),
-        ("{\"input\":{\"text\":\"a\"}}", "payload.input.format is missing"),
-        ("{\"input\":{\"format\":\"csv\",\"text\":\"a\",\"delimiter\":\"ab\"}}", "one ASCII character"),
+        ("{\"input\":{\"text\":\"a\"}}", "payload.input.format is required"),
+        ("{\"input\":{\"format\":\"csv\",\"text\":\"a\",\"delimiter\":\"ab\"}}", "a single ASCII character"),
         ("{\"input\":{\"format\":\"json\",\"text\":\"7\"}}", "row 1 is a number"),
         ("{\"input\":{\"rows\":[{\"a\":1},2]}}", "row 2 is a number"),
         ("{\"input\":{\"rows\":[{\"a\":[1]}]}}", "row 1, column \"a\" is an array"),
-        ("{\"input\":{\"rows\":[{\"a\":1}],\"header\":true}}", "for format \"csv\" only"),
+        ("{\"input\":{\"rows\":[{\"a\":1}],\"header\":true}}", "applies only to format \"csv\""),
         ("{\"input\":{\"rows\":[{\"size\":1}]},\"select\":[\"sise\"]}", "did you mean \"size\""),
         (
             "{\"input\":{\"rows\":[{\"a\":1}]},\"filter\":[{\"column\":\"a\",\"op\":\"=\",\"value\":1}]}",
@@ -137,11 +137,11 @@ import Testing
         ),
         (
             "{\"input\":{\"rows\":[{\"a\":1}]},\"filter\":[{\"column\":\"a\",\"op\":\"==\"}]}",
-            "payload.filter[0].value is missing"
+            "payload.filter[0].value is required"
         ),
         (
             "{\"input\":{\"rows\":[{\"a\":1}]},\"filter\":[{\"column\":\"a\",\"op\":\"==\",\"value\":\"1\"}]}",
-            "holds integer values"
+            "contains integer values"
         ),
         (
             "{\"input\":{\"rows\":[{\"a\":1}]},\"filter\":[{\"column\":\"a\",\"op\":\"in\",\"value\":1}]}",
@@ -151,18 +151,18 @@ import Testing
             "{\"input\":{\"rows\":[{\"a\":1},{\"a\":\"x\"}]},\"aggregate\":[{\"op\":\"sum\",\"column\":\"a\"}]}",
             "such as \"x\" in row 2"
         ),
-        ("{\"input\":{\"rows\":[]},\"aggregate\":[{\"op\":\"sum\"}]}", "payload.aggregate[0].column is missing"),
+        ("{\"input\":{\"rows\":[]},\"aggregate\":[{\"op\":\"sum\"}]}", "payload.aggregate[0].column is required"),
         (
             "{\"input\":{\"rows\":[]},\"aggregate\":[{\"op\":\"count\"},{\"op\":\"count\"}]}",
-            "the column \"count\" twice"
+            "duplicate column \"count\""
         ),
-        ("{\"input\":{\"rows\":[]},\"group_by\":[\"a\"]}", "payload.aggregate is missing"),
+        ("{\"input\":{\"rows\":[]},\"group_by\":[\"a\"]}", "payload.aggregate is required"),
         (
             "{\"input\":{\"rows\":[]},\"aggregate\":[{\"op\":\"mean\",\"column\":\"a\",\"ddof\":1}]}",
-            "\"std\" and \"var\" only"
+            "only to \"std\" and \"var\""
         ),
         ("{\"input\":{\"rows\":[]},\"agregate\":[]}", "did you mean \"aggregate\""),
-        ("{\"input\":{\"format\":\"csv\",\"file\":\"/etc/passwd\"}}", "it is absolute"),
+        ("{\"input\":{\"format\":\"csv\",\"file\":\"/etc/passwd\"}}", "the path is absolute"),
     ])
     func badQueriesAreRefusedWithTheirPlace(payload: String, message: String) async throws {
         let error = try await work.failure("data", payload)

@@ -42,36 +42,38 @@ import Testing
     }
 
     @Test(arguments: [
-        ("{}", "payload.to is missing"), ("{\"to\":[]}", "payload.to is missing"), ("{\"to\":\"ann\"}", "has one @"),
-        ("{\"to\":\"a@b@c\"}", "has one @"), ("{\"to\":[\"a@b\",\"@b\"]}", "payload.to[1]"),
-        ("{\"to\":\"a..b@c\"}", "dotted atom"), ("{\"to\":\"a@-b.c\"}", "not a domain"),
-        ("{\"to\":\"a@b..c\"}", "not a domain"),
-        ("{\"to\":\"a@b, c\"}", "has one @"), ("{\"to\":\"a@b\",\"from\":\"a@b,c@d\"}", "one address is expected"),
-        ("{\"to\":\"é@b\"}", "visible ASCII"),
+        ("{}", "payload.to is required"), ("{\"to\":[]}", "payload.to is required"),
+        ("{\"to\":\"ann\"}", "exactly one @"),
+        ("{\"to\":\"a@b@c\"}", "exactly one @"), ("{\"to\":[\"a@b\",\"@b\"]}", "payload.to[1]"),
+        ("{\"to\":\"a..b@c\"}", "before the @ is invalid"), ("{\"to\":\"a@-b.c\"}", "not a valid domain"),
+        ("{\"to\":\"a@b..c\"}", "not a valid domain"),
+        ("{\"to\":\"a@b, c\"}", "exactly one @"),
+        ("{\"to\":\"a@b\",\"from\":\"a@b,c@d\"}", "expected a single address"),
+        ("{\"to\":\"é@b\"}", "printable ASCII"),
         ("{\"to\":\"Ann \\\"B <a@b>\"}", "not quoted"), ("{\"to\":\"\\\"A\\\" \\\"B\\\" <a@b>\"}", "not quoted"),
         ("{\"to\":\"a@b\\r\\nBcc: c@d\"}", "control character"), ("{\"to\":\"A\\u0000 <a@b>\"}", "control character"),
         ("{\"to\":7}", "payload.to is a number"), ("{\"to\":[7]}", "payload.to[0] is a number"),
-        ("{\"to\":\"a@b\",\"subject\":\"x\\r\\nBcc: c@d\"}", "payload.subject holds a control character"),
-        ("{\"to\":\"a@b\",\"subject\":\"x\\u0085y\"}", "payload.subject holds a control character"),
+        ("{\"to\":\"a@b\",\"subject\":\"x\\r\\nBcc: c@d\"}", "payload.subject contains a control character"),
+        ("{\"to\":\"a@b\",\"subject\":\"x\\u0085y\"}", "payload.subject contains a control character"),
         ("{\"to\":\"a@b\",\"from\":\"x\"}", "payload.from"),
-        ("{\"to\":\"a@b\",\"text\":\"x\",\"body\":\"y\"}", "another name"),
+        ("{\"to\":\"a@b\",\"text\":\"x\",\"body\":\"y\"}", "an alias for text"),
         ("{\"to\":\"a@b\",\"subjct\":\"x\"}", "did you mean \"subject\""),
         ("{\"to\":\"a@b\",\"headers\":{\"X-A\":\"b\\nc\"}}", "control character"),
-        ("{\"to\":\"a@b\",\"headers\":{\"X A\":\"b\"}}", "visible ASCII"),
-        ("{\"to\":\"a@b\",\"headers\":{\"bCC\":\"b@c\"}}", "written by the handler"),
-        ("{\"to\":\"a@b\",\"headers\":{\"Content-Type\":\"b\"}}", "written by the handler"),
+        ("{\"to\":\"a@b\",\"headers\":{\"X A\":\"b\"}}", "printable ASCII"),
+        ("{\"to\":\"a@b\",\"headers\":{\"bCC\":\"b@c\"}}", "a reserved header"),
+        ("{\"to\":\"a@b\",\"headers\":{\"Content-Type\":\"b\"}}", "a reserved header"),
         ("{\"to\":\"a@b\",\"headers\":{\"X-A\":1}}", "expected a string"),
-        ("{\"to\":\"a@b\",\"attachments\":[{\"content_base64\":\"\"}]}", "attachments[0].filename is missing"),
-        ("{\"to\":\"a@b\",\"attachments\":[{\"filename\":\"../x\",\"content_base64\":\"\"}]}", "neither / nor"),
-        ("{\"to\":\"a@b\",\"attachments\":[{\"filename\":\"x\"}]}", "content_base64 is missing"),
-        ("{\"to\":\"a@b\",\"attachments\":[{\"filename\":\"x\",\"content_base64\":\"a\"}]}", "not base64"),
+        ("{\"to\":\"a@b\",\"attachments\":[{\"content_base64\":\"\"}]}", "attachments[0].filename is required"),
+        ("{\"to\":\"a@b\",\"attachments\":[{\"filename\":\"../x\",\"content_base64\":\"\"}]}", "must not contain / or"),
+        ("{\"to\":\"a@b\",\"attachments\":[{\"filename\":\"x\"}]}", "content_base64 is required"),
+        ("{\"to\":\"a@b\",\"attachments\":[{\"filename\":\"x\",\"content_base64\":\"a\"}]}", "not valid base64"),
         (
             #"{"to":"a@b","attachments":[{"filename":"x","content_type":"message/rfc822","content_base64":""}]}"#,
-            "single part"
+            "non-multipart"
         ),
         (
             #"{"to":"a@b","attachments":[{"filename":"x","content_type":"a/b\"","content_base64":""}]}"#,
-            "single part"
+            "non-multipart"
         ),
     ])
     func badPayloadsAreRefusedWithTheirPlace(payload: String, message: String) async throws {
@@ -117,7 +119,7 @@ import Testing
     }
 
     /// Python's parser as the oracle: no defects, and every field reads back.
-    @Test(.enabled(if: Oracle.hasPython, "python3 is missing")) func pythonReadsBackWhatWasWritten() async throws {
+    @Test(.enabled(if: Oracle.hasPython, "python3 is required")) func pythonReadsBackWhatWasWritten() async throws {
         var cases: [JSONValue] = []
         for (number, payload) in try Self.payloads().enumerated() {
             let result = try await work.run("email", payload.rendered, id: UInt64(number))

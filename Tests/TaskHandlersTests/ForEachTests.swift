@@ -82,13 +82,13 @@ import Testing
 
     @Test(
         arguments: [
-            ("{}", nil, "task_type is missing"),
-            (#"{"task_type":"echo"}"#, nil, "depends on 0 tasks"),
+            ("{}", nil, "task_type is required"),
+            (#"{"task_type":"echo"}"#, nil, "this task has 0"),
             (#"{"task_type":"echo","items":1}"#, nil, "payload.items is a number, expected an array"),
-            (#"{"task_type":"echo","items":[],"from":"a"}"#, nil, "together with \"items\""),
+            (#"{"task_type":"echo","items":[],"from":"a"}"#, nil, "combined with \"items\""),
             (#"{"task_type":"echo"}"#, "{}", "is an object, expected an array"),
-            (#"{"task_type":"echo","from":"a"}"#, #"{"b":[]}"#, "no member \"a\""),
-            (#"{"task_type":"echo","items":[],"group":""}"#, nil, "payload.group must have 1 to 63 bytes"),
+            (#"{"task_type":"echo","from":"a"}"#, #"{"b":[]}"#, "no field \"a\""),
+            (#"{"task_type":"echo","items":[],"group":""}"#, nil, "payload.group must be 1 to 63 bytes"),
             (#"{"task_type":"echo","item":[]}"#, nil, "did you mean \"items\""),
         ] as [(String, String?, String)])
     func otherPayloadsAreRefused(payload: String, result: String?, message: String) async throws {
@@ -124,7 +124,7 @@ import Testing
         let failure = await #expect(throws: HandlerError.self) {
             try await run(#"{"task_type":"echo","group":"g"}"#, after: "[1,\"x\(largest.dropFirst())]")
         }
-        #expect(failure?.message.hasPrefix("item 1 has 1048577 bytes") == true)
+        #expect(failure?.message.hasPrefix("item 1 is 1048577 bytes") == true)
         #expect(sizes.all.withLock { $0 } == [3, 1], "none is added")
     }
 
@@ -136,7 +136,7 @@ import Testing
         let two = await #expect(throws: HandlerError.self) {
             try await run(#"{"task_type":"echo"}"#, after: "[1]", parents: 2)
         }
-        #expect(two?.message.contains("depends on 2 tasks") == true)
+        #expect(two?.message.contains("this task has 2") == true)
     }
 
     @Test func whatTheWorkflowRefusesFailsTheAttempt() async throws {

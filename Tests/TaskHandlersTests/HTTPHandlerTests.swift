@@ -114,7 +114,7 @@ import Testing
         let server = try await TestServer { _ in .init(status, [:], status == 304 ? "" : "why not") }
         let error = try await failure("{\"url\":\"\(server.url)/p?secret\"}")
         #expect(error.type == "http_status" && error.isRetryable == isRetryable && error.retryAfter == nil)
-        #expect(error.message.hasPrefix("GET \(server.url)/p answered \(status)"))
+        #expect(error.message.hasPrefix("GET \(server.url)/p returned HTTP \(status)"))
         #expect(!error.message.contains("secret"))
         await server.stop()
     }
@@ -296,17 +296,20 @@ import Testing
     }
 
     @Test(arguments: [
-        ("{}", "payload.url is missing"), ("{\"url\":\"ftp://h\"}", "payload.url must begin with http"),
-        ("{\"url\":\"http://u:p@h\"}", "payload.url must have no user name"),
+        ("{}", "payload.url is required"), ("{\"url\":\"ftp://h\"}", "payload.url must start with http"),
+        ("{\"url\":\"http://u:p@h\"}", "payload.url must not contain a user name"),
         ("{\"url\":\"http://h\",\"method\":\"BREW\"}", "payload.method"),
         ("{\"url\":\"http://h\",\"body\":\"\",\"json\":1}", "payload.json"),
-        ("{\"url\":\"http://h\",\"method\":\"GET\",\"body\":\"\"}", "payload.method is GET, which has no body"),
+        (
+            "{\"url\":\"http://h\",\"method\":\"GET\",\"body\":\"\"}",
+            "payload.method is GET, which does not allow a request body"
+        ),
         ("{\"url\":\"http://h\",\"headers\":{\"Host\":\"i\"}}", "payload.headers.Host"),
         ("{\"url\":\"http://h\",\"headers\":{\"a b\":\"i\"}}", "payload.headers.a b"),
         ("{\"url\":\"http://h\",\"headers\":{\"a\":\"x\\r\\ny: z\"}}", "payload.headers.a"),
         ("{\"url\":\"http://h\",\"timeout\":0}", "payload.timeout"),
         ("{\"url\":\"http://h\",\"expect\":[7]}", "payload.expect"),
-        ("{\"url\":\"http://h\",\"uri\":\"x\"}", "unknown member"),
+        ("{\"url\":\"http://h\",\"uri\":\"x\"}", "unknown field"),
     ])
     func whatIsWrongIsNamed(payload: String, message: String) async throws {
         let error = try await failure(payload)

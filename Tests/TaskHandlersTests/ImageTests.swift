@@ -64,10 +64,16 @@ import Testing
             "{\"operation\":\"rotate\",\"input\":{\"base64\":\"\"}}", "invalid_payload",
             "expected one of thumbnail, resize, convert"
         ),
-        ("{\"operation\":\"thumbnail\",\"input\":{\"base64\":\"DOT\"}}", "invalid_payload", "payload.width is missing"),
-        ("{\"operation\":\"thumbnail\",\"width\":8}", "invalid_payload", "payload.input is missing"),
+        (
+            "{\"operation\":\"thumbnail\",\"input\":{\"base64\":\"DOT\"}}", "invalid_payload",
+            "payload.width is required"
+        ),
+        ("{\"operation\":\"thumbnail\",\"width\":8}", "invalid_payload", "payload.input is required"),
         ("{\"operation\":\"thumbnail\",\"width\":8,\"input\":{}}", "invalid_payload", "exactly one"),
-        ("{\"operation\":\"thumbnail\",\"width\":8,\"input\":{\"base64\":\"*\"}}", "invalid_payload", "not base64"),
+        (
+            "{\"operation\":\"thumbnail\",\"width\":8,\"input\":{\"base64\":\"*\"}}", "invalid_payload",
+            "not valid base64"
+        ),
         (
             "{\"operation\":\"thumbnail\",\"width\":0,\"input\":{\"base64\":\"DOT\"}}", "invalid_payload",
             "from 1 to 8192"
@@ -80,7 +86,10 @@ import Testing
             "{\"operation\":\"resize\",\"width\":8,\"fit\":\"cover\",\"input\":{\"base64\":\"DOT\"}}",
             "invalid_payload", "both"
         ),
-        ("{\"operation\":\"convert\",\"width\":8,\"input\":{\"base64\":\"DOT\"}}", "invalid_payload", "keeps the size"),
+        (
+            "{\"operation\":\"convert\",\"width\":8,\"input\":{\"base64\":\"DOT\"}}", "invalid_payload",
+            "does not change the size"
+        ),
         (
             "{\"operation\":\"convert\",\"format\":\"bmp\",\"input\":{\"base64\":\"DOT\"}}", "invalid_payload",
             "jpeg, png, webp"
@@ -100,7 +109,7 @@ import Testing
         ("{\"operation\":\"convert\",\"input\":{\"file\":\"../x.png\"}}", "invalid_payload", "not allowed"),
         (
             "{\"operation\":\"resize\",\"width\":8192,\"input\":{\"base64\":\"DOT\"}}", "too_large",
-            "the result would have 8192x8192"
+            "the output would be 8192x8192"
         ),
     ])
     func badInputIsRefused(payload: String, type: String, message: String) async throws {
@@ -162,7 +171,7 @@ import Testing
     }
 
     /// Pillow as the oracle: sizes, and colours within what JPEG and another scaling filter may change.
-    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is missing")) func pillowAgreesOnWhatIsSeen() async throws {
+    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func pillowAgreesOnWhatIsSeen() async throws {
         let made = try Oracle.ask(Self.make, .null)
         var results: [JSONValue] = []
         for (number, input) in made.elements.enumerated() {
@@ -187,7 +196,7 @@ import Testing
         #expect(faults == .array([]))
     }
 
-    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is missing")) func damagedImagesAreRefused() async throws {
+    @Test(.enabled(if: Oracle.hasPillow, "Pillow with WebP is required")) func damagedImagesAreRefused() async throws {
         let made = try Oracle.ask(Self.make, .null)
         for input in made.elements {
             let base64 = try #require(input["base64"]?.text)

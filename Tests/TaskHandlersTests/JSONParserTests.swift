@@ -22,25 +22,27 @@ import Testing
 
     @Test(
         arguments: [
-            (" ", "it is empty", 1), ("[", "it ends inside a value", 1), ("[1,", "it ends inside a value", 3),
-            ("{", "expected a member's name", 1), ("{a", "expected a member's name", 1),
-            (#"{"a":1,}"#, "expected a member's name", 7), ("[1,]", "expected a value", 3),
-            ("nul", "expected a value", 0),
-            ("[1", "expected , or ]", 2), ("[1 2", "expected , or ]", 3), ("[{},01]", "expected , or ]", 5),
-            (#"{"a":1"#, "expected , or }", 6), (#"{"a":1]"#, "expected , or }", 6), (#"{"a" 1"#, "expected :", 5),
-            ("1 2", "something follows the document", 2), ("1.", "expected a digit", 2),
-            ("\"a", "it ends inside a string", 2), ("\"\n", "a control character inside a string", 1),
-            (#""\u12""#, "expected four hexadecimal digits", 1), (#""\ud800""#, "a lone surrogate", 1),
-            (#""\x""#, "unknown escape", 1), (#"{"a":1,"a" :2}"#, #"the name "a" stands twice in one object"#, 10),
+            (" ", "unexpected end of input; expected a value", 1), ("[", "unterminated array", 1),
+            ("[1,", "unexpected end of input; expected a value", 3),
+            ("{", "unterminated object", 1), ("{a", "expected a field name in double quotes", 1),
+            (#"{"a":1,}"#, "trailing comma", 7), ("[1,]", "trailing comma", 3), ("nul", "expected a JSON value", 0),
+            ("[1", "unterminated array", 2), ("[1 2", #"expected "," or "]""#, 3),
+            ("[{},01]", "leading zero in a number", 5), (#"{"a":1"#, "unterminated object", 6),
+            (#"{"a":1]"#, #"expected "," or "}""#, 6), (#"{"a" 1"#, #"expected ":""#, 5),
+            ("1 2", "unexpected data after the JSON value", 2), ("1.", "expected a digit", 2),
+            ("\"a", "unterminated string", 2), ("\"\n", "unescaped control character in a string", 1),
+            (#""\u12""#, #"expected four hexadecimal digits after \u"#, 1),
+            (#""\ud800""#, "unpaired UTF-16 surrogate", 1), (#""\x""#, "invalid escape sequence", 1),
+            (#"{"a":1,"a" :2}"#, #"duplicate field "a""#, 10),
         ] as [(String, String, Int)])
-    func errorsKeepTheirWords(text: String, words: String, offset: Int) {
+    func errorsNameTheProblemAndItsOffset(text: String, reason: String, offset: Int) {
         let error = #expect(throws: HandlerError.self) { try JSONParser.parse(Array(text.utf8)) }
-        #expect(error?.message == "not valid JSON: \(words) (at byte \(offset))")
+        #expect(error?.message == "invalid JSON: \(reason) (at byte \(offset))")
     }
 
     @Test func onlyObjectsHaveMembers() {
         let error = #expect(throws: HandlerError.self) { try JSONParser.members(of: Array("[]".utf8)) }
-        #expect(error?.message == "not valid JSON: expected an object (at byte 0)")
+        #expect(error?.message == #"invalid JSON: expected "{" (at byte 0)"#)
     }
 
     /// To a client these are two names.

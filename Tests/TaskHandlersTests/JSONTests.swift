@@ -74,6 +74,6 @@ import Testing
     @Test func unknownMembersAreNamedWithTheNearestKnownOne() throws {
         let value = try JSONParser.parse(Array("{\"secnods\": 1}".utf8))
         let error = #expect(throws: HandlerError.self) { try Fields(value, at: "payload", known: ["seconds"]) }
-        #expect(error?.message == "payload has an unknown member \"secnods\": did you mean \"seconds\"?")
+        #expect(error?.message == "payload has an unknown field \"secnods\"; did you mean \"seconds\"?")
     }
 }

@@ -50,7 +50,7 @@ import Testing
         let bytes = Array("name,age\nAnn,30\nZo".utf8) + [0xEB] + Array(",40\n".utf8)
         #expect(try await rows(bytes, #""encoding":"windows-1252""#) == Self.clean)
         let error = await #expect(throws: HandlerError.self) { try await rows(bytes) }
-        #expect(error?.message.contains("line 3 is not UTF-8") == true)
+        #expect(error?.message.contains("line 3 is not valid UTF-8") == true)
         #expect(error?.message.contains("windows-1252") == true)
     }
 

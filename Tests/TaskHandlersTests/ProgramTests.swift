@@ -67,11 +67,11 @@ import Testing
         for (code, isRetryable) in [(1, true), (65, false), (75, true)] {
             let error = try await failure(#"{"program":"end","arguments":["\#(code)"]}"#)
             #expect(error.type == "program_failed" && error.isRetryable == isRetryable)
-            #expect(error.message == "end ended with \(code): no such row")
+            #expect(error.message == "end exited with code \(code): no such row")
         }
         try add("die", "kill -9 $$")
         let error = try await failure(#"{"program":"die"}"#)
-        #expect(error.type == "program_killed" && error.isRetryable && error.message == "die was ended by signal 9")
+        #expect(error.type == "program_killed" && error.isRetryable && error.message == "die was killed by signal 9")
     }
 
     @Test func onlyWhatIsInTheFolderRuns() async throws {

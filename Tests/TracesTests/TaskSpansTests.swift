@@ -59,7 +59,7 @@ import Testing
         #expect(
             Self.told(spans) == [
                 "submit echo 0-0 ", "wait echo 0-110 ",
-                "process echo 110-500 text(\"node-2\") node-2 was lost, or has given it back", "wait echo 500-610 ",
+                "process echo 110-500 text(\"node-2\") node-2 failed or released the task", "wait echo 500-610 ",
                 "process echo 610-900 text(\"node-3\")",
             ])
         #expect(Set(spans.map(\.id)).count == spans.count)

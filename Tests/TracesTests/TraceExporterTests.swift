@@ -188,7 +188,7 @@ import Testing
         let log = Log()
         try await Self.send((1...4000).map { TaskSpansTests.task($0) }, to: receiver, log)
         #expect(receiver.questions.count > 10)
-        #expect(log.lines.withLock { $0.map(\.message) } == ["traces are lost", "traces are lost"])
+        #expect(log.lines.withLock { $0.map(\.message) } == ["dropped traces", "dropped traces"])
         #expect(log.lines.withLock { $0.reduce(0) { $0 + $1.tasks } } == 4000)
     }
 

@@ -57,7 +57,7 @@ import Testing
 
     /// With its CR.
     @Test func aLineBetweenChunks() {
-        expect(4096, .malformed("a line between chunks is too long")) {
+        expect(4096, .malformed("a chunk size or trailer line is too long")) {
             "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0;\(filling($0 - 3))\r\n\r\n"
         }
     }

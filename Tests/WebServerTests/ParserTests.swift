@@ -56,7 +56,7 @@ struct RequestReader {
         for second in ["Host: b", "Host: a", "host:"] {
             #expect(
                 Self.fault("GET / HTTP/1.1\r\nHost: a\r\n\(second)\r\n\r\n")
-                    == .malformed("there is more than one Host field"))
+                    == .malformed("the request has more than one Host header"))
         }
     }
 

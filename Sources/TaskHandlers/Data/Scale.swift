@@ -86,7 +86,7 @@ extension Column {
         case .century(let cell):
             return
                 "contains \(cell.shown), which has a two-digit year; set \"first_year\" in payload.input "
-                + "(for example, 1930 for the years 1930 to 2029)"
+                + "(for example, \"first_year\": 1930 covers 1930 to 2029)"
         }
     }
 }
