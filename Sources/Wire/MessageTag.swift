@@ -1,79 +1,149 @@
-/// Which message a frame between nodes carries. The numbers are part of the protocol: never changed, never used again.
+/// The type of a TCP message between nodes. The numbers are part of the protocol, so they are never changed or reused.
 ///
-/// `Node/Calls` says of each what it carries and who takes it.
+/// `Node/Calls` declares the payload and the handler of each message.
 public enum MessageTag: UInt16, Sendable, CaseIterable {
-    // Requests, each answered by one frame of the same tag.
+    // Requests. The response is one frame with the same tag.
+
+    /// Primary to replica: appends entries. An empty request queries the replica's position.
     case append = 1
+    /// Primary to replica: one part of a full copy of the ledger.
     case copy = 2
+    /// Stale replica to primary: entries that no other replica may have.
     case offer = 3
+    /// Owner to thief: tasks to run.
     case grant = 4
+    /// Owner to executor: asks whether grants arrived. The executor rejects the missing ones from then on.
     case holds = 5
+    /// Any node to the owner: reads a task, or waits for its outcome.
     case lookup = 6
+    /// Any node to all: reads a page of tasks.
     case list = 7
+    /// Any node to the owner: cancels a task.
     case cancel = 8
+    /// Any node to all: reads a node's status report.
     case status = 9
+    /// Any node to a node with capacity: tasks to accept.
     case forward = 10
+    /// Voter to replicas: finds the longest replica before a failover.
     case positions = 11
+    /// Member to member: exchanges the full gossip state.
     case pushPull = 12
+    /// Member to voters: requests the permit to start tasks (R3).
     case permit = 13
+    /// Any node to the owner: reads a task's history and the reason why it is waiting.
     case inspect = 14
+    /// Any node to the owner: changes, retries or purges a task.
     case wish = 15
+    /// Any node to all: retries or purges the dead letters that match a filter.
     case sweep = 16
+    /// Any node to the home of the keys: tasks with keys to accept.
     case keyed = 17
+    /// Old home to new home: the keys of shards that are moving.
     case ship = 18
+    /// Any node to each primary: the part of a backup that follows a cursor.
     case export = 81
+    /// Any node to each primary: asks which tasks of a backup the ledger knows.
     case recognize = 82
+    /// Any node to a primary: restores entries of a backup.
     case restore = 83
+    /// Any node to all: reads groups of similar dead letters.
     case groups = 19
+    /// Any node to any node: drains or removes the node, or changes its log level.
     case order = 20
+    /// Any node to all: cancels all unfinished tasks that match a filter.
     case recall = 21
+    /// Any node to the owner: asks whether the dependencies of other tasks have finished.
     case parents = 24
+    /// Any node to the owner: reads a workflow and its tasks.
     case workflow = 25
+    /// Any node to the owner: adds tasks to a workflow.
     case extend = 26
+    /// Any node to the owner: reads the step counts and blocking tasks of up to 100 workflows.
     case standings = 77
+    /// Any node to the owner: asks which steps a workflow's groups already contain.
     case groupedSteps = 85
+    /// Any node to the owner: reads a page of the outcomes of a group.
     case pagedParents = 86
+    /// Owner to a queue's home: requests credits for a rate or concurrency limit.
     case claim = 30
+    /// Any node to all: reads the status of schedules.
     case schedules = 31
+    /// Executor or owner to any node: stores one part of a large result.
     case keep = 48
+    /// Any node to a node that stores a large result: reads one part.
     case read = 49
+    /// Node that stores large results to their owner: asks which ones may be deleted.
     case needed = 50
+    /// Owner to a node that stores a large result: verifies that replica.
     case scrub = 51
+    /// Any node to all: waits until a view, and so a change of settings, is installed everywhere.
     case installed = 53
+    /// A worker's node to an owner: renews the worker's leases, acquires new ones, and previews the next tasks.
     case visit = 54
+    /// A worker's node to an owner: reports the outcomes of the worker's attempts.
     case finish = 55
+    /// Executor to owner: reports progress and a checkpoint. The response may tell the attempt to stop.
     case note = 59
+    /// Any node to all: reads live statistics, several times a second while a client is watching.
     case pulse = 62
+    /// Any node to all: reads the per-second samples of the last seconds.
     case moments = 63
+    /// Any node to a third node: relays a message to a peer that the sender cannot connect to.
     case detour = 65
+    /// Any node to all: lists the hosts that sent requests without an API token in the last hour.
     case tokenless = 70
+    /// Any node to all: lists the IDs of a node's cluster keys.
     case keys = 71
+    /// Restarted node to all others: counts the large results that have too few replicas.
     case mending = 72
+    /// Any node to all: lists a node's history files and annotations.
     case sheets = 73
+    /// Any node to all: aggregates rows of the named history files.
     case sums = 74
+    /// Any node to all: reads a page of the task archive.
     case ended = 75
+    /// Any node to all: exchanges the archive entries that are hidden because their tasks were purged or retried.
     case hidden = 76
+    /// Replica of a history file to any node: reads the missing bytes of that file.
     case sheetPart = 69
+    /// Any node to all: reads errors, grouped by cause.
     case errors = 79
+    /// Any node to all: counts the tasks of a bulk retry by status.
     case retried = 80
     /// Any node asks an owner for the ordering keys whose first task has blocked the others for a long time.
     case stalledKeys = 87
 
-    // Messages without an answer.
-    /// Also as a request, where no link is: answered by an empty frame.
+    // Messages without a response.
+
+    /// Between voters and members: Paxos messages and decided views.
+    /// When it is relayed, it is sent as a request with an empty response.
     case view = 32
+    /// Any node to voters: proposes changes of ledgers or settings for the next view.
     case evidence = 33
+    /// Thief to owner: requests tasks.
     case steal = 34
+    /// Executor to owner: these attempts have started.
     case began = 35
+    /// Executor to owner: the outcomes of attempts.
     case report = 36
+    /// Owner to executor: these outcomes are committed, so the executor may drop them.
     case settled = 37
+    /// Owner to executor: stops these attempts.
     case stop = 38
+    /// Owner to executor: these outcomes have arrived but are not committed, so the executor must keep them.
     case noted = 39
+    /// Node to node: the task types and queues that the sender runs in its own slots.
     case serves = 40
+    /// Owner to a node that sent `parents`: these tasks have finished.
     case parentsEnded = 44
+    /// Any node to the owner: a replica of a large result is damaged or missing.
     case doubt = 52
+    /// Any node to owners: workers on this node are waiting for these kinds of tasks.
     case expect = 56
+    /// Owner to a node with workers: tasks are ready, or a lease has ended.
     case ready = 57
+    /// Node to node: the task types that workers have served in the last 30 days.
     case types = 58
+    /// Any node to all others: the tasks that were running on a node that has just crashed.
     case suspects = 64
 }

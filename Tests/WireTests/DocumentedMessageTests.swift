@@ -2,14 +2,13 @@ import ApusWire
 import Foundation
 import Testing
 
-/// The manual's tables of messages between nodes.
+/// The protocol specification refers to the comments of `MessageTag` as the list of messages between nodes.
 @Suite struct DocumentedMessages {
-    @Test func areThoseThatThereAre() throws {
+    @Test func everyTagNamesItsSenderAndPurpose() throws {
         let project = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../..").standardized
-        let rules = try String(
-            contentsOf: project.appending(path: "Sources/Apus/Documentation.docc/Protocol.md"), encoding: .utf8)
-        let section = try #require(rules.split(separator: "\n## ").first { $0.hasPrefix("Messages") })
-        let documented = section.matches(of: /(?m)^\| `(\w+)` \|/).map { String($0.output.1) }
+        let source = try String(
+            contentsOf: project.appending(path: "Sources/Wire/MessageTag.swift"), encoding: .utf8)
+        let documented = source.matches(of: /\/\/\/ [^:\n]+: .+\n(?: +\/\/\/.+\n)* +case (\w+) =/).map { String($0.output.1) }
         #expect(documented.sorted() == MessageTag.allCases.map { "\($0)" }.sorted())
     }
 }

@@ -1,6 +1,18 @@
 package import ApusPrimitives
 
-/// What must never be, or must be in the end. The raw values are stable: shrinking compares them.
+/// The invariants that the simulator checks. The raw values are stable, because shrinking compares them.
+///
+/// | Rule of the protocol specification | Invariants |
+/// | --- | --- |
+/// | R1 | `twoContents` |
+/// | R2 | `lemma`, `twoPrimaries`, `conflictingCommits` |
+/// | R3, R4 | `startedWhileCutOff`, `startedTooSoon`, `lateStart` |
+/// | R5 | `lost`, `denied`, `registryDiffers` |
+/// | R6 | `tokenTwice`, `twoOutcomes`, `staleFailure`, `causelessDuplicate`, `checkpointLost` |
+/// | Crash attribution | `beginningUnknown`, `endlessPoison` |
+/// | Keys and limits | `keyTwice`, `outOfOrder`, `overtaken`, `rateExceeded`, `concurrencyExceeded` |
+/// | Deduplication and waits | `uniqueTwice`, `payloadLost`, `falseSignal`, `tooEarly`, `retryUsed`, `startedBlocked`, `falseWorkflow` |
+/// | Backups, authentication, formats | `notExported`, `forgeryHeard`, `unreadable` |
 package enum Property: String, CaseIterable, Sendable {
     // What clients see
     case lost
