@@ -5,7 +5,6 @@ Nodes of the last release take its program in `APUS_TEST_EARLIER_BINARY`. Its li
 
 import os
 import pathlib
-import re
 import signal
 import subprocess
 
@@ -13,9 +12,9 @@ import pytest
 from conftest import LIBRARY, PROJECT, Node
 
 PROGRAM = pathlib.Path(__file__).with_name("released.py").read_text()
-# The manual's table of releases is the one place that maps a version to its commit.
-RELEASES = (PROJECT / "Sources/Apus/Documentation.docc/Installation.md").read_text()
-RELEASE = re.search(r"^\| 1\.1 \| `(\w+)` \|", RELEASES, re.MULTILINE)[1]
+# The releases have no tags, so this is the one place that maps a version to its commit.
+RELEASES = {"1.0": "de97643", "1.1": "1f272f2", "1.2": "fab01d76"}
+RELEASE = RELEASES["1.1"]
 
 
 @pytest.fixture(scope="module")

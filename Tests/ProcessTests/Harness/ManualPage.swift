@@ -1,16 +1,16 @@
 import Foundation
 
-/// A page of the manual as its reader works through it: the commands, and what each is said to print.
+/// The commands of a manual page, each with its expected output.
 ///
-/// | a block | is |
+/// | On the page | The test |
 /// | --- | --- |
-/// | `console` | commands, each behind `$ `, and their output; a command goes on behind `\`, and while a single quote is open |
-/// | that begins with the line `# receiver.py`, or `// receiver.mjs` | that file |
-/// | `text` | only to be read |
-/// | `nginx`, `haproxy`, `vcl` | a configuration, which `Tests/Field` runs |
-///
-/// The comment `<!-- not run: REASON -->` before a block leaves it out. `<!-- background -->` says that its command, as in a terminal of
-/// its own, runs beside those that follow.
+/// | a `console` block | runs each command after `$ `, which continues after `\` and while a single quote is open |
+/// | `echo $?` and a number | expects that exit code from the previous command |
+/// | a block whose first line is `# receiver.py` or `// receiver.mjs` | writes that file |
+/// | a `text` block | ignores it |
+/// | an `nginx`, `haproxy` or `vcl` block | leaves it to `Tests/Field` |
+/// | `<!-- not run: REASON -->` before a block | skips the block |
+/// | `<!-- background -->` before a block | keeps its last command running until the page ends |
 struct ManualPage {
     struct Step {
         /// Counts from 1.
