@@ -85,7 +85,9 @@ let package = Package(
         .target(name: "ApusCChild", path: "Sources/CChild"),
 
         // The dashboard's files, inside the program.
-        .target(name: "ApusCDashboard", path: "Sources/CDashboard", exclude: ["page"], linkerSettings: [.linkedLibrary("z")]),
+        .target(
+            name: "ApusCDashboard", path: "Sources/CDashboard", exclude: ["page"], linkerSettings: [.linkedLibrary("z")]
+        ),
 
         room("Apus", in: "Apus", [logging, tracing]),
         room("ApusTesting", in: "ApusTesting", ["Apus", logging]),

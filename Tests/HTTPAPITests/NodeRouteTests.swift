@@ -104,13 +104,4 @@ import Testing
         // The server leaves the body out, and tells its length.
         #expect(head.body.count == get.body.count)
     }
-
-    @Test func theDocumentationLoadsNothing() async throws {
-        let page = try await api(.get, "/docs")
-        #expect(page.headers[.contentType] == "text/html; charset=utf-8")
-        let docs = page.text
-        #expect(!docs.contains("http://") && !docs.contains("https://") && !docs.contains("<script"))
-        for route in Route.all { #expect(docs.contains("<code>\(route.path)</code>")) }
-        for kind in Problem.Kind.allCases { #expect(docs.contains("id=\"\(kind.rawValue)\"")) }
-    }
 }

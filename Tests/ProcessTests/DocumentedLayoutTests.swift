@@ -42,19 +42,25 @@ extension ProcessTests {
         }
 
         @Test func theManualStaysWithinItsWordLimit() throws {
-            let words = try Manual.pages.dropFirst().flatMap { try Manual.text(of: $0).split(whereSeparator: \.isWhitespace) }
+            let words = try Manual.pages.dropFirst().flatMap {
+                try Manual.text(of: $0).split(whereSeparator: \.isWhitespace)
+            }
             let count = words.count
             #expect(count <= 45_000)
         }
 
         /// Evaluators search for these terms, and conclude that a feature is missing if no heading has them.
         @Test(arguments: [
-            "authentication", "security", "architecture", "autoscaling", "deduplication", "failover", "high availability",
-            "monitoring", "retention", "graceful shutdown", "pub/sub", "quorum", "license", "cron", "rate limit", "webhook",
+            "authentication", "security", "architecture", "autoscaling", "deduplication", "failover",
+            "high availability",
+            "monitoring", "retention", "graceful shutdown", "pub/sub", "quorum", "license", "cron", "rate limit",
+            "webhook",
             "exactly once", "kubernetes", "django", "upgrade",
         ])
         func aCommonSearchTermLeadsToAHeading(_ term: String) throws {
-            let lines = try Manual.pages.dropFirst().flatMap { try prose(of: Manual.project.appending(path: $0)).split(separator: "\n") }
+            let lines = try Manual.pages.dropFirst().flatMap {
+                try prose(of: Manual.project.appending(path: $0)).split(separator: "\n")
+            }
             let isFound = lines.contains { $0.hasPrefix("#") && $0.lowercased().contains(term) }
             #expect(isFound)
         }

@@ -8,7 +8,9 @@ import Testing
         let project = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../..").standardized
         let source = try String(
             contentsOf: project.appending(path: "Sources/Wire/MessageTag.swift"), encoding: .utf8)
-        let documented = source.matches(of: /\/\/\/ [^:\n]+: .+\n(?: +\/\/\/.+\n)* +case (\w+) =/).map { String($0.output.1) }
+        let documented = source.matches(of: /\/\/\/ [^:\n]+: .+\n(?: +\/\/\/.+\n)* +case (\w+) =/).map {
+            String($0.output.1)
+        }
         #expect(documented.sorted() == MessageTag.allCases.map { "\($0)" }.sorted())
     }
 }

@@ -1,82 +1,139 @@
 import ApusAPIModel
+import ApusDigests
 import ApusPrimitives
+import ApusWebServer
+import Foundation
 import HTTPTypes
 
-/// The page `/docs`, which shows the routes, schemas and problems, and needs no scripts.
+/// The API reference at `/docs`, generated from the routes. It loads nothing else, and is readable without JavaScript.
 enum Documentation {
-    static let docs: String = page(title: "Apus: the HTTP API", body: body)
+    static let response = Response(
+        status: .ok,
+        headers: [.contentType: "text/html; charset=utf-8", .contentSecurityPolicy: policy], body: Array(page.utf8))
 
-    private static let body: String = {
-        let groups = Dictionary(grouping: Route.all, by: group).sorted {
-            (place($0.key), $0.key) < (place($1.key), $1.key)
-        }
-        var html = "<nav>\n<a class=\"home\" href=\"./\">Apus</a>\n"
-        for (name, _) in groups { html += "<a href=\"#\(name)\">\(words(name))</a>\n" }
-        html += "<a href=\"#schemas\">schemas</a>\n<a href=\"#problems\">problems</a>\n</nav>\n<main>\n"
-        html += "<h1>The HTTP API</h1>\n<p>JSON in, JSON out, UTF-8. Errors are application/problem+json "
-        html += "(RFC 9457). The same for programs: <a href=\"openapi.json\">/openapi.json</a>.</p>\n"
-        for (name, routes) in groups {
-            html += "<h2 id=\"\(name)\">\(words(name))</h2>\n"
-            for route in routes { html += section(of: route) }
-        }
-        html += "<h2 id=\"schemas\">schemas</h2>\n"
-        for (name, schema) in Schemas.all.sorted(by: { $0.key < $1.key }) { html += section(of: schema, name) }
-        html += "<h2 id=\"problems\">problems</h2>\n<table>\n"
-        for kind in Problem.Kind.allCases {
-            html += "<tr id=\"\(kind.rawValue)\"><td>\(kind.status.code)</td><td><code>\(kind.rawValue)</code></td>"
-            html += "<td>\(escaped(kind.title))</td></tr>\n"
-        }
-        return html + "</table>\n</main>\n"
-    }()
-
-    private static func group(of route: Route) -> String {
-        let parts = route.path.split(separator: "/")
-        return parts.count > 1 && parts[0] == "api" ? String(parts[1]) : "others"
+    private static var policy: String {
+        let hash = Data(SHA256.digest(of: Array(DocumentationAssets.script.utf8))).base64EncodedString()
+        return "default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-\(hash)'; frame-ancestors 'none'"
     }
 
-    private static func words(_ group: String) -> String { String(group.map { $0 == "-" ? " " : $0 }) }
-
-    /// What people look for first comes first.
-    private static func place(_ group: String) -> Int {
-        let first = ["tasks", "dead-letters", "queues", "workflows", "schedules"]
-        return group == "others" ? first.count + 1 : first.firstIndex(of: group) ?? first.count
+    private static var page: String {
+        let sections = Route.Section.allCases.map(section) + [schemas, errors]
+        let links = (Route.Section.allCases.map(\.rawValue) + ["Schemas", "Errors"]).map {
+            "<a href=\"#\(anchor($0))\">\($0)</a>"
+        }
+        return """
+            <!doctype html>
+            <html lang="en">
+            <head>
+            <meta charset="utf-8">
+            <meta name="viewport" content="width=device-width">
+            <title>Apus HTTP API</title>
+            <style>\(DocumentationAssets.style)</style>
+            </head>
+            <body>
+            <nav><a class="home" href="./">Apus</a>\(links.joined())</nav>
+            <main>
+            <h1>HTTP API</h1>
+            <p>Send any request to any node. Requests and responses are JSON, and <a href="#errors">errors</a> follow RFC 9457.
+            If the cluster requires authentication, add the header <code>Authorization: Bearer TOKEN</code>.
+            This reference is also available as an <a href="openapi.json">OpenAPI document</a>.</p>
+            <input id="filter" type="search" placeholder="Filter by path, description or field" aria-label="Filter" hidden>
+            <p id="no-match" hidden>Nothing matches this filter.</p>
+            \(sections.joined(separator: "\n"))
+            </main>
+            <script>\(DocumentationAssets.script)</script>
+            </body>
+            </html>
+            """
     }
 
-    private static func section(of route: Route) -> String {
+    private static func anchor(_ title: String) -> String { String(title.lowercased().map { $0.isLetter ? $0 : "-" }) }
+
+    private static func section(_ title: String, summary: String, _ content: String) -> String {
+        "<section>\n<h2 id=\"\(anchor(title))\">\(title)</h2>\n<p>\(HTML.prose(summary))</p>\n\(content)</section>"
+    }
+
+    private static func section(_ section: Route.Section) -> String {
+        let routes = Route.all.filter { $0.section == section && $0.replacedBy == nil }
+        return self.section(section.rawValue, summary: section.summary, routes.map(entry).joined())
+    }
+
+    private static var schemas: String {
+        let entries = Schemas.all.sorted { $0.key < $1.key }.map { name, schema in
+            "<details class=\"entry\">\n<summary><code>\(name)</code></summary>\n"
+                + "<div id=\"schema-\(name)\">\(SchemaHTML.fields(of: schema))</div>\n</details>\n"
+        }
+        return section("Schemas", summary: "The fields of request and response bodies.", entries.joined())
+    }
+
+    private static var errors: String {
+        let rows = Problem.Kind.allCases.map { kind in
+            "<tr class=\"entry\" id=\"\(kind.rawValue)\"><td><code>\(kind.rawValue)</code></td>"
+                + "<td>\(kind.status.code)</td><td>\(HTML.escaped(kind.title))</td></tr>\n"
+        }
+        return section(
+            "Errors",
+            summary: "The `type` of an error response links to one of these rows, and its `detail` explains the cause.",
+            "<table>\n\(rows.joined())</table>\n")
+    }
+
+    private static func entry(_ route: Route) -> String {
         let operation = route.operation
-        // Browsers open what has the target of a link inside.
-        var html = "<details>\n<summary><b>\(route.method.rawValue)</b> "
-        html += "<code>\(escaped(route.path))</code> <span>\(escaped(operation.summary))</span></summary>\n"
-        html += "<pre id=\"\(operation.id)\">\(escaped(line(for: route)))</pre>\n"
-        if !route.aliases.isEmpty {
-            html += "<p>Also at \(route.aliases.map { "<code>\($0)</code>" }.joined(separator: ", ")).</p>\n"
+        var html = "<details class=\"entry\">\n<summary><b>\(route.method.rawValue)</b> "
+        html += "<code>\(HTML.escaped(route.path))</code> <span>\(HTML.prose(operation.summary))</span></summary>\n"
+        // The ID is inside the element, because browsers open a `details` that contains the target of a link.
+        html += "<pre id=\"operation-\(operation.id)\">\(HTML.escaped(curlCommand(for: route)))</pre>\n"
+        html += "<p>\(notes(on: route).joined(separator: " "))</p>\n"
+        if !route.parameters.isEmpty {
+            html += "<h3>Parameters</h3>\n"
+            html += HTML.table(
+                route.parameters.map {
+                    [
+                        "<code>\($0.name)</code> <small>\($0.place)</small>", SchemaHTML.type(of: $0.schema),
+                        HTML.prose($0.description),
+                    ]
+                })
         }
-        html += "<table>\n"
-        if route.scope != .none { html += "<tr><td>token</td><td>\(route.scope.text)</td><td></td></tr>\n" }
-        for parameter in operation.parameters {
-            html += "<tr><td>\(parameter.place)</td><td><code>\(parameter.name)</code></td>"
-            html += "<td>\(escaped(parameter.description)) \(type(of: parameter.schema))</td></tr>\n"
+        if let body = operation.body, let schema = Schemas.all[body] {
+            html += "<h3>Request body\(operation.isBodyOptional ? " (optional)" : "")</h3>\n"
+            html += SchemaHTML.fields(of: schema)
         }
-        if let body = operation.body { html += "<tr><td>body</td><td>\(link(body))</td><td></td></tr>\n" }
-        for answer in operation.answers {
-            html += "<tr><td>\(answer.status)</td><td>\(answer.schema.map(link) ?? escaped(answer.mediaType))</td>"
-            html += "<td>\(escaped(answer.description))</td></tr>\n"
+        let successes = operation.answers.map {
+            [
+                "\($0.status)", $0.schema.map(SchemaHTML.link) ?? ($0.status == 204 ? "" : $0.mediaType),
+                HTML.prose($0.description),
+            ]
         }
-        for kind in operation.problems {
-            html += "<tr><td>\(kind.status.code)</td><td><a href=\"#\(kind.rawValue)\">\(kind.rawValue)</a></td>"
-            html += "<td>\(escaped(kind.title))</td></tr>\n"
+        let failures = operation.problems.map {
+            ["\($0.status.code)", "<a href=\"#\($0.rawValue)\">\($0.rawValue)</a>", HTML.escaped($0.title)]
         }
-        return html + "</table>\n</details>\n"
+        return html + "<h3>Responses</h3>\n" + HTML.table(successes + failures) + "</details>\n"
     }
 
-    /// The same in a shell.
-    private static func line(for route: Route) -> String {
+    private static func notes(on route: Route) -> [String] {
+        var notes: [String] =
+            switch route.scope {
+            case .none: ["Needs no token."]
+            case .any: ["Accepts a token with any scope."]
+            default: ["Token scope: \(route.scope.text)."]
+            }
+        let deprecated = Route.all.filter { $0.replacedBy == route.path && $0.method == route.method }
+        notes += route.aliases.map { "Alias: <code>\($0)</code>." }
+        notes += deprecated.map { "Replaces the deprecated <code>\($0.path)</code>." }
+        if route.method == .get, !route.path.contains("{") {
+            // The link is relative, so that it works below a proxy's path prefix.
+            notes.append("<a href=\".\(route.path)\">Open in the browser</a>")
+        }
+        return notes
+    }
+
+    private static func curlCommand(for route: Route) -> String {
         let body = route.operation.body.map { " --json '\(examples[$0] ?? "{}")'" } ?? ""
         let method = route.method.rawValue == (body.isEmpty ? "GET" : "POST") ? "" : " -X \(route.method.rawValue)"
         return "curl\(method)\(body) 'localhost:8000\(route.path)'"
     }
 
-    /// By the schema of a body.
+    /// Example request bodies, by schema name.
     private static let examples = [
         "Submission": #"{"task_type": "echo", "payload": {"order": 7}}"#,
         "Batch": #"[{"task_type": "echo"}, {"task_type": "echo"}]"#, "Change": #"{"priority": 9}"#,
@@ -86,97 +143,4 @@ enum Documentation {
         "NewSubscription": ##"{"topic": "orders.#", "task": {"task_type": "echo"}}"##,
         "TokenDraft": #"{"scopes": ["submit"]}"#, "Message": #"{"payload": {"order": 7}}"#,
     ]
-
-    private static func section(of schema: JSONValue, _ name: String) -> String {
-        var html = "<details>\n<summary><code>\(name)</code></summary>\n"
-        guard case .object(let properties) = schema["properties"] else {
-            return html + "<p id=\"schema-\(name)\">\(type(of: schema))</p>\n</details>\n"
-        }
-        let required: Set<JSONValue> = if case .array(let names) = schema["required"] { Set(names) } else { [] }
-        html += "<table id=\"schema-\(name)\">\n"
-        for (key, property) in properties.sorted(by: { $0.key < $1.key }) {
-            let words = if case .string(let text) = property["description"] { escaped(text) } else { "" }
-            html += "<tr><td><code>\(escaped(key))</code>\(required.contains(.string(key)) ? " *" : "")</td>"
-            html += "<td>\(type(of: property))</td><td>\(words)</td></tr>\n"
-        }
-        return html + "</table>\n</details>\n"
-    }
-
-    /// In words: `integer, 1 to 10`.
-    private static func type(of schema: JSONValue) -> String {
-        if case .string(let reference) = schema["$ref"] {
-            return link(String(reference.split(separator: "/").last ?? ""))
-        }
-        for key in ["anyOf", "oneOf"] {
-            if case .array(let kinds) = schema[key] { return kinds.map(type).joined(separator: " or ") }
-        }
-        if case .array(let values) = schema["enum"] { return values.map(text).joined(separator: ", ") }
-        if let items = schema["items"] { return "list of \(type(of: items))" }
-        var words = (schema["format"] ?? schema["type"]).map(text) ?? "any JSON"
-        if let least = schema["minimum"], let most = schema["maximum"] { words += ", \(text(least)) to \(text(most))" }
-        return words
-    }
-
-    private static func text(_ value: JSONValue) -> String {
-        switch value {
-        case .string(let text): escaped(text)
-        case .array(let values): values.map(text).joined(separator: " or ")
-        default: escaped(String(decoding: JSONWriter.bytes(of: value), as: UTF8.self))
-        }
-    }
-
-    private static func link(_ schema: String) -> String { "<a href=\"#schema-\(schema)\">\(schema)</a>" }
-
-    private static func page(title: String, body: String) -> String {
-        """
-        <!doctype html>
-        <html lang="en">
-        <head>
-        <meta charset="utf-8">
-        <meta name="viewport" content="width=device-width">
-        <title>\(title)</title>
-        <style>
-        :root { color-scheme: light dark; font: 14px/1.5 system-ui, sans-serif; --line: light-dark(#E0E4E9, #2A323C);
-          --second: light-dark(#525C69, #A4AFBD); --link: light-dark(#1B4FC4, #8AB4FF); }
-        body { display: grid; grid-template-columns: 180px minmax(0, 1fr); gap: 32px; max-width: 1200px; margin: 0 auto;
-          padding: 24px; background: light-dark(#F5F6F8, #0E1217); color: light-dark(#161B22, #E8ECF1); }
-        nav { position: sticky; top: 24px; align-self: start; display: grid; gap: 4px; }
-        a { color: var(--link); }
-        nav a { text-decoration: none; }
-        .home { font-size: 20px; font-weight: 600; }
-        h1 { margin: 0; font-size: 28px; line-height: 1.2; }
-        h2 { margin: 32px 0 8px; font-size: 20px; }
-        nav a:not(.home)::first-letter, h2::first-letter { text-transform: uppercase; }
-        code, pre { font-family: ui-monospace, monospace; overflow-wrap: anywhere; }
-        details { background: light-dark(#FFFFFF, #171C23); border: 1px solid var(--line); margin-top: -1px; padding: 0 16px; }
-        summary { padding: 8px 0; cursor: pointer; }
-        summary b { display: inline-block; min-width: 56px; font-size: 12px; }
-        summary span { margin-left: 8px; color: var(--second); }
-        pre { margin: 4px 0 12px; padding: 12px; border-radius: 6px; background: light-dark(#F0F2F5, #212832);
-          white-space: pre-wrap; }
-        table { border-collapse: collapse; width: 100%; margin-bottom: 12px; }
-        td { border-top: 1px solid var(--line); padding: 6px 16px 6px 0; vertical-align: top; overflow-wrap: anywhere; }
-        :target { outline: 2px solid var(--link); }
-        @media (max-width: 720px) { body { grid-template-columns: minmax(0, 1fr); padding: 12px; } nav { position: static;
-          grid-template-columns: repeat(3, 1fr); } summary span { display: block; margin: 0; } }
-        </style>
-        </head>
-        <body>
-        \(body)
-        </body>
-        </html>
-        """
-    }
-
-    private static func escaped(_ text: String) -> String {
-        text.reduce(into: "") { html, character in
-            switch character {
-            case "&": html += "&amp;"
-            case "<": html += "&lt;"
-            case ">": html += "&gt;"
-            case "\"": html += "&quot;"
-            default: html.append(character)
-            }
-        }
-    }
 }

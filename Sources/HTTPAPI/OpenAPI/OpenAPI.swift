@@ -115,13 +115,4 @@ extension API {
     private static let openAPIBytes = JSONWriter.bytes(of: OpenAPI.document, reserving: 64 << 10)
 
     func openAPI() -> Response { json(RawJSON(Self.openAPIBytes), reserving: Self.openAPIBytes.count) }
-
-    /// A page that loads nothing from anywhere.
-    func page(_ html: String) -> Response {
-        let headers: HTTPFields = [
-            .contentType: "text/html; charset=utf-8",
-            .contentSecurityPolicy: "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'",
-        ]
-        return Response(status: .ok, headers: headers, body: Array(html.utf8))
-    }
 }

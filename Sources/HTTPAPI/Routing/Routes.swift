@@ -20,7 +20,7 @@ extension Route {
             operation: Operation(
                 id: "docs", summary: "Get the API reference.",
                 answers: [.init(status: 200, description: "An HTML page.", schema: nil, mediaType: "text/html")]),
-            handler: { api, _ in api.page(Documentation.docs) }),
+            handler: { _, _ in Documentation.response }),
         Route(
             method: .get, path: "/", scope: .none,
             operation: Operation(

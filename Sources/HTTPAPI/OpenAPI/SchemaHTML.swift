@@ -1,0 +1,82 @@
+import ApusAPIModel
+import ApusPrimitives
+
+/// Renders JSON schemas for `/docs`.
+enum SchemaHTML {
+    /// A table of the schema's fields, or its type if it has no fields.
+    static func fields(of schema: JSONValue) -> String {
+        let rows = rows(of: schema, prefix: "")
+        return rows.isEmpty ? "<p>\(type(of: schema))</p>\n" : HTML.table(rows)
+    }
+
+    /// The fields of an inline object follow it, with dotted names. Named schemas are links, so the recursion ends.
+    private static func rows(of schema: JSONValue, prefix: String) -> [[String]] {
+        if let items = schema["items"], !prefix.isEmpty { return rows(of: items, prefix: prefix.dropLast() + "[].") }
+        for key in ["anyOf", "oneOf"] {
+            if case .array(let choices) = schema[key] { return choices.flatMap { rows(of: $0, prefix: prefix) } }
+        }
+        guard case .object(let properties) = schema["properties"] else { return [] }
+        let required: Set<JSONValue> = if case .array(let names) = schema["required"] { Set(names) } else { [] }
+        return properties.sorted { $0.key < $1.key }.flatMap { name, property -> [[String]] in
+            let description = if case .string(let text) = property["description"] { HTML.prose(text) } else { "" }
+            let mark = required.contains(.string(name)) ? " <small>required</small>" : ""
+            let row = ["<code>\(HTML.escaped(prefix + name))</code>\(mark)", type(of: property), description]
+            return [row] + rows(of: property, prefix: "\(prefix)\(name).")
+        }
+    }
+
+    /// For example, `integer, 1 to 10`.
+    static func type(of schema: JSONValue) -> String {
+        if case .string(let reference) = schema["$ref"] {
+            return link(String(reference.split(separator: "/").last ?? ""))
+        }
+        for key in ["anyOf", "oneOf"] {
+            if case .array(let choices) = schema[key] { return choices.map(type).joined(separator: " or ") }
+        }
+        if case .array(let values) = schema["enum"] {
+            return values.map { "<code>\(text($0))</code>" }.joined(separator: ", ")
+        }
+        if let items = schema["items"] { return "array of \(type(of: items))" }
+        var name = (schema["format"] ?? schema["type"]).map(text) ?? "any JSON"
+        if let minimum = schema["minimum"], let maximum = schema["maximum"] {
+            name += ", \(text(minimum)) to \(text(maximum))"
+        }
+        return name + (schema["default"].map { ", default \(text($0))" } ?? "")
+    }
+
+    static func link(_ schema: String) -> String { "<a href=\"#schema-\(schema)\">\(schema)</a>" }
+
+    private static func text(_ value: JSONValue) -> String {
+        switch value {
+        case .string(let text): HTML.escaped(text)
+        case .array(let values): values.map(text).joined(separator: " or ")
+        default: HTML.escaped(String(decoding: JSONWriter.bytes(of: value), as: UTF8.self))
+        }
+    }
+}
+
+enum HTML {
+    /// The cells are HTML.
+    static func table(_ rows: [[String]]) -> String {
+        "<table>\n" + rows.map { "<tr><td>\($0.joined(separator: "</td><td>"))</td></tr>\n" }.joined() + "</table>\n"
+    }
+
+    /// Escapes a description, and renders the text between backticks as code.
+    static func prose(_ text: String) -> String {
+        escaped(text).split(separator: "`", omittingEmptySubsequences: false).enumerated().map { index, part in
+            index.isMultiple(of: 2) ? String(part) : "<code>\(part)</code>"
+        }.joined()
+    }
+
+    static func escaped(_ text: String) -> String {
+        text.reduce(into: "") { html, character in
+            switch character {
+            case "&": html += "&amp;"
+            case "<": html += "&lt;"
+            case ">": html += "&gt;"
+            case "\"": html += "&quot;"
+            default: html.append(character)
+            }
+        }
+    }
+}
