@@ -24,51 +24,97 @@ struct Apus: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "apus",
         abstract: "A distributed task queue without a broker.",
-        usage: "apus <verb> [<arguments>]; in the repository: ./cluster <verb>", version: "apus \(Release.version)",
-        groupedSubcommands: [
-            CommandGroup(name: "A cluster on this machine:", subcommands: Commands.local(validator: NodeSettings.self)),
-            CommandGroup(name: "Any cluster:", subcommands: Commands.client(decoder: OfflineBackupDecoder.self)),
-            CommandGroup(name: "One node:", subcommands: [NodeVerb.self, JournalVerb.self]),
+        usage: "apus <subcommand> [<options>]",
+        discussion: """
+            Commands connect to the cluster given by --node or APUS_URL, or else to the local cluster that `apus up` \
+            started. Durations take units such as 30s, 5m, 2h and 7d, and sizes take units such as 512K and 2G.
+            """, version: "apus \(Release.version)",
+        groupedSubcommands: Commands.groups(validator: NodeSettings.self, decoder: OfflineBackupDecoder.self) + [
+            CommandGroup(name: "Server", subcommands: [NodeVerb.self, JournalVerb.self]),
+            CommandGroup(name: "Other", subcommands: [VersionCommand.self, CompletionCommand.self]),
         ])
-
-    /// The parser would only say that it did not expect this.
-    static func refuseUnknownVerb(_ verb: String?) throws(CommandFailure) {
-        let known =
-            configuration.subcommands.flatMap { [$0._commandName] + $0.configuration.aliases } + ["help"]
-        guard let verb, !verb.hasPrefix("-"), !known.contains(verb) else { return }
-        let hint = nearestName(to: verb, among: known).map { "did you mean `\($0)`?" } ?? "see `apus --help`"
-        throw CommandFailure("there is no verb `\(verb)`; \(hint)", code: 64)
-    }
 
     static func main() async {
         // A reader that goes away (`| head`) ends a verb by an error of the write, and a node's peer ends nothing.
         signal(SIGPIPE, SIG_IGN)
+        let arguments = Array(CommandLine.arguments.dropFirst())
         do {
-            try refuseUnknownVerb(CommandLine.arguments.dropFirst().first)
-            var command = try parseAsRoot()
+            var command = try parse(commandLine: arguments)
             if var asynchronous = command as? any AsyncParsableCommand {
                 try await asynchronous.run()
             } else {
                 try command.run()
             }
             StandardError.shared.finish()
-        } catch let failure as CommandFailure {
-            complain(failure.message)
-            Foundation.exit(failure.code)
-        } catch let error as SettingsError {
-            complain("this node does not start: \(error)")
-            Foundation.exit(78)  // EX_CONFIG of sysexits.h
-        } catch let error as LaunchError {
-            complain(error.description)
-            Foundation.exit(1)
         } catch {
+            if let failure = failure(for: error) {
+                failure.report(arguments: arguments)
+                Foundation.exit(failure.code)
+            }
             let code = exitCode(for: error)
             // Help and completion scripts. Other messages may quote arguments or responses.
             if code == .success { exit(withError: error) }
-            let message = fullMessage(for: error)
-            if !message.isEmpty { sayToStandardError(message, indent: "") }
+            let text = message(for: error)
+            if !text.isEmpty, CommandFailure.wantsJSON(arguments) {
+                CommandFailure(text, code: code.rawValue).report(arguments: arguments)
+            } else if !text.isEmpty {
+                sayToStandardError(fullMessage(for: error), indent: "")
+            }
             Foundation.exit(code.rawValue)
         }
+    }
+
+    static func parse(commandLine arguments: [String]) throws -> any ParsableCommand {
+        let path = try CommandPath(arguments, root: Apus.self)
+        do {
+            return try parseAsRoot(arguments)
+        } catch {
+            if exitCode(for: error) != .success, let failure = path.misplacedOptions { throw failure }
+            throw error
+        }
+    }
+
+    /// Nil for errors that the argument parser formats, together with the usage of the command.
+    private static func failure(for error: any Error) -> CommandFailure? {
+        switch error {
+        case let failure as CommandFailure: failure
+        // Thrown while the command runs, when the parser could only add the usage of the root command.
+        case let error as ValidationError: CommandFailure(error.message, code: 64)
+        // EX_CONFIG of sysexits.h
+        case let error as SettingsError: CommandFailure("invalid configuration: \(error)", code: 78)
+        case let error as LaunchError: CommandFailure(error.description)
+        default: nil
+        }
+    }
+}
+
+struct VersionCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(commandName: "version", abstract: "Print the version of Apus.")
+
+    @Flag(help: "Print the output and any error as JSON.")
+    var json = false
+
+    func run() { say(json ? #"{"version":"\#(Release.version)"}"# : Apus.configuration.version) }
+}
+
+struct CompletionCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "completion", abstract: "Print a shell completion script.",
+        discussion: """
+            To enable completion:
+              bash: echo 'source <(apus completion bash)' >> ~/.bashrc
+              zsh:  apus completion zsh > "${fpath[1]}/_apus"
+              fish: apus completion fish > ~/.config/fish/completions/apus.fish
+            """)
+
+    @Argument(help: "The shell: bash, zsh or fish.", completion: .list(["bash", "zsh", "fish"]))
+    var shell: String
+
+    func run() throws {
+        guard let known = CompletionShell(rawValue: shell) else {
+            throw ValidationError("unknown shell `\(shell)`; expected bash, zsh or fish")
+        }
+        throw CleanExit.message(Apus.completionScript(for: known))
     }
 }
 

@@ -80,7 +80,7 @@ struct ClusterClientTests {
             """#
         let server = try await Server(status: .unprocessableContent, body: body)
         let answer = try await ClusterClient.send(.post, "/api/tasks", to: server.url, body: [], limit: .seconds(5))
-        #expect(answer.problem.message == "Invalid task (422): It has 1 mistake.\n  /priority: has to be 1...10")
+        #expect(answer.problem.message == "It has 1 mistake. (HTTP 422)\n  /priority: has to be 1...10")
         await server.close()
     }
 
@@ -91,14 +91,14 @@ struct ClusterClientTests {
             """#
         let server = try await Server(status: .unprocessableContent, body: body)
         let answer = try await ClusterClient.send(.get, "/api/dead-letters", to: server.url, limit: .seconds(5))
-        #expect(answer.problem.message == "Invalid input (422): ?age: must be a number")
+        #expect(answer.problem.message == "?age: must be a number (HTTP 422)")
         await server.close()
     }
 
     @Test func anAnswerThatIsNotOursIsShown() async throws {
         let server = try await Server(status: .badGateway, body: "<html>")
         let answer = try await ClusterClient.send(.get, "/", to: server.url, limit: .seconds(5))
-        #expect(answer.problem.message == "\(server.url) answered 502: <html>")
+        #expect(answer.problem.message == "\(server.url) returned HTTP 502: <html>")
         await server.close()
     }
 

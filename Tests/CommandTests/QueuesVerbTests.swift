@@ -7,6 +7,8 @@ import Testing
     @Test(arguments: [
         (["paused=true"], ["paused": JSONValue.bool(true)]),
         (["rate_limit=2.5", "concurrency=4"], ["rate_limit": .number(2.5), "concurrency": .integer(4)]),
+        (["timeout=5m", "max-bytes=2G"], ["timeout": .number(300), "max_bytes": .integer(2_147_483_648)]),
+        (["rate_limit=inf"], ["rate_limit": .string("inf")]),
         (["timeout="], ["timeout": .null]),
         (["backoff=fixed"], ["retry": .object(["backoff": .string("fixed")])]),
         (["backoff="], ["retry": .null]),
@@ -16,7 +18,8 @@ import Testing
         #expect(try Queues.SetQueue.fields(of: given) == expected)
     }
 
-    @Test(arguments: [[], ["paused"], ["=3"]] as [[String]]) func whatIsNoSettingIsRefused(given: [String]) {
+    @Test(arguments: [[], ["paused"], ["=3"], ["timeout=soon"], ["max_bytes=2X"]] as [[String]])
+    func whatIsNoSettingIsRefused(given: [String]) {
         #expect(throws: (any Error).self) { try Queues.SetQueue.fields(of: given) }
     }
 }

@@ -13,7 +13,9 @@ import Testing
     private func command(_ words: Substring) throws -> any ParsableCommand.Type {
         try words.split(separator: " ").reduce(Apus.self as any ParsableCommand.Type) { command, word in
             let verbs = command.configuration.subcommands
-            return try #require(verbs.first { $0._commandName == word }, "there is no `\(words)` any more")
+            return try #require(
+                verbs.first { $0._commandName == word || $0.configuration.aliases.contains(String(word)) },
+                "there is no `\(words)` any more")
         }
     }
 

@@ -33,11 +33,11 @@ struct ScheduleVerbTests {
 
     @Test(arguments: [("30", 30.0), ("30s", 30), ("1.5m", 90), ("2h", 7200), ("1d", 86_400)])
     func timesHaveUnits(text: String, seconds: Double) throws {
-        #expect(try Schedule.SetSchedule.seconds(text, "--every") == seconds)
+        #expect(try OptionValue.seconds(text) == seconds)
     }
 
     @Test(arguments: ["", "s", "-5s", "5 weeks", "nan", "inf"]) func whatIsNoTimeIsRefused(text: String) {
-        #expect(throws: (any Error).self) { try Schedule.SetSchedule.seconds(text, "--every") }
+        #expect(throws: (any Error).self) { try OptionValue.seconds(text) }
     }
 
     @Test func aPayloadThatIsNoJSONIsRefusedBeforeItIsSent() {

@@ -7,14 +7,58 @@ import Testing
 
 /// What people type who do not know the verbs by heart.
 @Suite struct VerbTests {
-    @Test func anUnknownVerbIsToldWithTheNearest() {
-        let error = #expect(throws: CommandFailure.self) { try Apus.refuseUnknownVerb("stats") }
-        #expect(error?.message == "there is no verb `stats`; did you mean `status`?" && error?.code == 64)
-        #expect(throws: CommandFailure.self) { try Apus.refuseUnknownVerb("xyzzy") }
+    private func parse(_ line: String) throws -> any ParsableCommand {
+        try Apus.parse(commandLine: line.split(separator: " ").map(String.init))
     }
 
-    @Test(arguments: [nil, "status", "node", "dlq", "help", "--help", "--version"] as [String?])
-    func whatThereIsPasses(verb: String?) throws { try Apus.refuseUnknownVerb(verb) }
+    @Test(arguments: [
+        ("stats", "unknown command `stats`; did you mean `status`?"),
+        ("xyzzy", "unknown command `xyzzy`; see `apus --help`"),
+        ("help stats", "unknown command `stats`; did you mean `status`?"),
+        (
+            "queue show mail",
+            "`apus queue` has no subcommand `show`; did you mean `get`?\nSubcommands: list, get, set, pause, resume"
+        ),
+        ("queues mail", "`apus queues` has no subcommand `mail`\nSubcommands: list, get, set, pause, resume"),
+        ("--node http://a status", "options must follow the command; put `--node` after `apus status`"),
+        ("queues --json pause mail", "options must follow the command; put `--json` after `apus queues pause`"),
+    ])
+    func aWrongCommandIsExplained(line: String, message: String) {
+        let error = #expect(throws: CommandFailure.self) { _ = try parse(line) }
+        #expect(error?.message == message)
+        #expect(error?.code == 64)
+    }
+
+    @Test(arguments: [
+        ("dev kill 2", "kill 2"), ("dev up 3", "up 3"), ("tasks", "list"), ("task get x", "get x"),
+        ("queue", "queues list"), ("queue create q weight=2", "queues set q weight=2"),
+        ("schedules remove s", "schedule delete s"), ("schedules create s noop", "schedule set s noop"),
+        ("subscription delete s", "subscriptions remove s"), ("workflows create f", "workflow submit f"),
+        ("workflow resume x", "workflow retry x"), ("workflows", "workflow list"),
+        ("tokens create t --scopes read", "token add t --scopes read"), ("tokens delete t", "token revoke t"),
+        ("dlq delete --all", "dlq purge --all"), ("approve x", "complete x"), ("reject x", "fail x"),
+    ])
+    func namesAreInterchangeable(line: String, equivalent: String) throws {
+        let (first, second) = (try parse(line), try parse(equivalent))
+        #expect(ObjectIdentifier(type(of: first)) == ObjectIdentifier(type(of: second)))
+    }
+
+    @Test func everyCommandOffersJSON() {
+        // These print a log or a script.
+        let exceptions = ["logs", "completion"]
+        var commands = Apus.configuration.subcommands
+        while let command = commands.popLast() {
+            commands += command.configuration.subcommands
+            guard command.configuration.subcommands.isEmpty, !exceptions.contains(command._commandName) else {
+                continue
+            }
+            #expect(command.helpMessage(columns: 200).contains("--json"), "\(command)")
+        }
+    }
+
+    @Test func theUsageOfErrorGroupsNamesTheirCommand() {
+        #expect(Apus.helpMessage(for: DeadLetters.GroupLetters.self, columns: 200).contains("USAGE: apus dlq groups "))
+    }
 
     @Test func aLocalNodeIsNamedAsTheOutputPrintsIt() throws {
         #expect(try Kill.parse(["node-2"]).index.number == 2)

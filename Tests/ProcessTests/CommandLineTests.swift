@@ -59,7 +59,7 @@ extension ProcessTests {
 
             let id = try await apus("submit", "echo", #"{"a": [1, 2]}"#).prefix(36)
             let task = try await apus("get", String(id), "--wait")
-            #expect(task.contains("completed") && task.contains(#"{"a":[1,2]}"#), "\(task)")
+            #expect(task.contains("completed") && task.contains(#"{"a": [1, 2]}"#), "\(task)")
             let many = try await apus("submit", "sleep", #"{"milliseconds": 5}"#, "--count", "50", "--wait")
             #expect(many.contains("50 completed"), "\(many)")
             #expect(try await apus("submit", "noop", "--wait").contains("result    null"))
@@ -67,7 +67,7 @@ extension ProcessTests {
             #expect(try await apus("workers").contains("6 slots"))
             #expect(try await apus("queues").contains("default"))
             #expect(try await apus("submit", "ecko", code: 1).contains("echo"))
-            #expect(try await apus("submit", "echo", "{", code: 1).contains("not JSON"))
+            #expect(try await apus("submit", "echo", "{", code: 1).contains("not valid JSON"))
             try await scripts()
 
             #expect(try await apus("kill", "node-2").contains("killed node-2"))

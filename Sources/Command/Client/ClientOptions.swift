@@ -1,9 +1,9 @@
 import ArgumentParser
 import Foundation
 
-/// Of a verb that changes something: where, and how the answer is shown.
+/// The options of every client command: which cluster to use, and the output format.
 struct ChangeOptions: ParsableArguments {
-    @Flag(help: "Prints the answer of the API as it is.")
+    @Flag(help: "Print the output and any error as JSON.")
     var json = false
 
     @OptionGroup var cluster: ClientOptions
@@ -21,10 +21,14 @@ struct ChangeOptions: ParsableArguments {
 
 /// Which cluster a client verb asks: the one at `--node`, else at `APUS_URL`, else the local one.
 struct ClientOptions: ParsableArguments {
-    @Option(name: .long, help: ArgumentHelp("A node of any cluster, as http://HOST:PORT.", valueName: "url"))
+    @Option(
+        name: .long,
+        help: ArgumentHelp(
+            "The URL of any node, or several URLs separated by commas. (default: APUS_URL, or the local cluster)",
+            valueName: "url"))
     var node: String?
 
-    @Flag(help: "Sends the token (APUS_TOKEN) to other machines over plain http, too.")
+    @Flag(help: "Allow sending the API token to other machines over unencrypted HTTP.")
     var insecure = false
 
     func client() throws -> ClusterClient {
@@ -58,7 +62,7 @@ struct ClientOptions: ParsableArguments {
         let url = text.contains("://") ? text : "http://" + text
         guard let parts = URLComponents(string: url), parts.scheme == "http" || parts.scheme == "https",
             let host = parts.host, !host.isEmpty, parts.path.isEmpty || parts.path == "/", parts.query == nil
-        else { throw CommandFailure("`\(text)` is no address of a node: expected http://HOST:PORT", code: 2) }
+        else { throw CommandFailure("`\(text)` is not a valid node URL; expected http://HOST:PORT", code: 2) }
         return url.hasSuffix("/") ? String(url.dropLast()) : url
     }
 }

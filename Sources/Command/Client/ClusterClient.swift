@@ -84,22 +84,22 @@ struct ClusterClient: Sendable {
         let client = try http.get()
         do throws(ApusWebClient.NoAnswer) {
             let answer = try await client.ask(question)
-            guard !answer.isCut else { throw .broken("the answer has more than \(maximumBody) bytes") }
+            guard !answer.isCut else { throw .broken("the response is larger than \(ByteSize.text(maximumBody))") }
             return Answer(status: UInt(answer.status), body: answer.body, url: node)
         } catch {
             switch error {
             case .cancelled: throw CancellationError()
             case .timedOut(let isSent):
-                throw NoAnswer("\(node) did not answer within \(limit.milliseconds) ms", mayHaveArrived: isSent)
+                throw NoAnswer("\(node) did not respond within \(limit.argumentText)", mayHaveArrived: isSent)
             case .unreachable, .unknownHost, .refused:
-                throw NoAnswer("nobody listens at \(node)", mayHaveArrived: false)
+                throw NoAnswer("cannot connect to \(node)", mayHaveArrived: false)
             case .insecure(let reason):
                 var silence = NoAnswer(
-                    "no TLS with \(node): \(reason). SSL_CERT_FILE names the file of an own authority",
+                    "TLS connection to \(node) failed: \(reason); to trust a private certificate authority, set SSL_CERT_FILE",
                     mayHaveArrived: false)
                 silence.failure.isOfTLS = true
                 throw silence
-            case .broken(let reason): throw NoAnswer("\(node) gave no answer: \(reason)", mayHaveArrived: true)
+            case .broken(let reason): throw NoAnswer("the request to \(node) failed: \(reason)", mayHaveArrived: true)
             }
         }
     }
@@ -142,9 +142,9 @@ struct ClusterClient: Sendable {
         if let answer { return answer }
         if let distrust { throw distrust }
         guard !nodes.isEmpty else {
-            throw CommandFailure("no node runs here: `\(calledAs) up` starts them", code: 2)
+            throw CommandFailure("no local node is running; start the cluster with `\(calledAs) up`", code: 2)
         }
-        throw CommandFailure("no node answers; asked: \(nodes.joined(separator: ", "))", code: 2)
+        throw CommandFailure("no node is reachable; tried \(nodes.joined(separator: ", "))", code: 2)
     }
 
     /// A node that takes requests; one that is draining or fenced only if there is no better.
@@ -158,7 +158,14 @@ struct ClusterClient: Sendable {
         as type: Document.Type
     ) async throws -> (document: Document, answer: Answer) {
         let answer = try await Self.send(method, path, to: try await living(), body: body, limit: limit)
-        return (try answer.document(as: type), answer)
+        return (try answer.exactDocument(as: type), answer)
+    }
+
+    /// Deletes a resource. The response to a successful request has no body.
+    func delete(_ path: String, limit: Duration = .seconds(12)) async throws -> Answer {
+        let answer = try await Self.send(.delete, path, to: try await living(), limit: limit)
+        guard answer.status == 204 else { throw answer.problem }
+        return answer
     }
 }
 
@@ -174,7 +181,8 @@ extension ClusterClient.Answer {
         do {
             return try JSONDecoder().decode(type, from: Data(body))
         } catch {
-            throw CommandFailure("\(url) answered something that this version does not understand: \(error)")
+            throw CommandFailure(
+                "unexpected response from \(url); check that it is an Apus node of a compatible version: \(error)")
         }
     }
 
@@ -183,11 +191,11 @@ extension ClusterClient.Answer {
         // Whatever is in front of a node (a proxy) may answer something else.
         // Dropped: the answer itself is told.
         guard let problem = try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)) else {
-            return CommandFailure("\(url) answered \(status): \(String(decoding: body.prefix(200), as: UTF8.self))")
+            return CommandFailure(
+                "\(url) returned HTTP \(status): \(String(decoding: body.prefix(200), as: UTF8.self))")
         }
-        // A single one may be all that the sentence says.
-        let items = problem.errors.map { "\($0.pointer): \($0.detail)" }.filter { $0 != problem.detail }
-            .map { "\n  " + $0 }.joined()
-        return CommandFailure("\(problem.title) (\(problem.status)): \(problem.detail)\(items)")
+        var failure = CommandFailure(problem.message(arguments: CommandLine.arguments))
+        failure.problem = JSONWriter.bytes(of: problem)
+        return failure
     }
 }

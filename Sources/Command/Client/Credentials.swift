@@ -27,7 +27,7 @@ struct Credentials: Sendable {
         if !said.isEmpty {
             guard said.wholeMatch(of: /apus_[A-Za-z0-9._-]+/) != nil else {
                 throw CommandFailure(
-                    "APUS_TOKEN is no token: expected one word that begins with apus_, as `\(calledAs) token add` prints it",
+                    "APUS_TOKEN is not a valid API token; expected the value that `\(calledAs) tokens create` printed, which starts with apus_",
                     code: 2)
             }
             token = said
@@ -44,8 +44,8 @@ struct Credentials: Sendable {
     func check(_ nodes: [String]) throws(CommandFailure) {
         guard token != nil, let node = nodes.first(where: { !maySend(to: $0) }) else { return }
         throw CommandFailure(
-            "the token would go to \(node) unencrypted, so nothing was sent: use https://, or say --insecure if you trust "
-                + "the network", code: 2)
+            "refusing to send the API token to \(node) unencrypted; use https://, or pass --insecure if you trust the network",
+            code: 2)
     }
 
     /// Members that a verb has learnt of by itself get no token if `check` would refuse them.

@@ -1,25 +1,45 @@
+import ApusAPIModel
 import ApusPrimitives
+import Foundation
 
-/// JSON that a user gave, byte for byte.
+/// Reads a JSON argument: inline JSON, `@FILE`, or `-` for standard input. The value is not reformatted.
 ///
-/// - Parameter what: for the message: `the payload`.
-func givenJSON(_ text: String, as what: String) throws(CommandFailure) -> [UInt8] {
-    var parser = JSONPullParser(Array(text.utf8))
-    do {
-        try parser.skipValue()
-        try parser.finish()
+/// - Parameter what: names the argument in errors, such as `the payload`.
+func givenJSON(_ text: String, as what: String) throws -> RawJSON {
+    if text == "-" { return RawJSON(try TextFile.json(at: "-")) }
+    if text.hasPrefix("@") { return RawJSON(try TextFile.json(at: String(text.dropFirst()))) }
+    do throws(JSONError) {
+        return RawJSON(try TextFile.jsonValue(in: Array(text.utf8)))
     } catch {
-        throw CommandFailure("\(what) is not JSON: `\(clipped(text, 100))`; a text needs its own quotes: '\"text\"'")
+        let hint =
+            if text.hasPrefix("{") || text.hasPrefix("[") {
+                "\(error.reason) at byte \(error.offset). Keys and strings need double quotes, and the whole argument "
+                    + #"needs single quotes in a shell: '{"key": "value"}'"#
+            } else if FileManager.default.fileExists(atPath: text) {
+                "to read that file, write @\(text)"
+            } else {
+                #"a string needs double quotes inside the shell's quotes: '"hello"'"#
+            }
+        throw CommandFailure("\(what) `\(clipped(text, 100))` is not valid JSON; \(hint)")
     }
-    return Array(text.utf8)
 }
 
-/// An object of values that are JSON already.
-func jsonObject(_ members: [(name: String, value: [UInt8])]) -> [UInt8] {
-    var bytes = Array("{".utf8)
-    for member in members {
-        if bytes.count > 1 { bytes += ",".utf8 }
-        bytes += JSONWriter.bytes(of: member.name) + Array(":".utf8) + member.value
+/// A JSON object that keeps its fields in order and leaves out those that are nil, so that the node's defaults apply.
+struct JSONFields: JSONWritable {
+    private var fields: [(key: String, value: RawJSON)] = []
+
+    init() {}
+
+    init<Value: JSONWritable>(_ name: String, _ value: Value?) { add(name, value) }
+
+    /// The object, or nil if it has no fields.
+    var unlessEmpty: JSONFields? { fields.isEmpty ? nil : self }
+
+    var bytes: [UInt8] { JSONWriter.bytes(of: self) }
+
+    mutating func add<Value: JSONWritable>(_ name: String, _ value: Value?) {
+        if let value { fields.append((name, RawJSON(JSONWriter.bytes(of: value)))) }
     }
-    return bytes + "}".utf8
+
+    func write(to json: inout JSONWriter) { json.object(fields) }
 }

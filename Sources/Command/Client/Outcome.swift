@@ -13,9 +13,11 @@ extension ClusterClient {
                 switch answer.status {
                 case 404, 410:
                     // What is not there will not come by asking again.
-                    throw CommandFailure(answer.problem.message, code: Self.absent)
+                    var failure = answer.problem
+                    failure.code = Self.absent
+                    throw failure
                 default:
-                    let task = try answer.document(as: TaskDocument.self)
+                    let task = try answer.exactDocument(as: TaskDocument.self)
                     if isFinal(task.status) { return (task, answer.body) }
                     failures = 0
                 }
@@ -35,12 +37,3 @@ extension ClusterClient {
 
 /// Whether a task of that status has ended.
 func isFinal(_ status: String) -> Bool { ["completed", "failed", "cancelled", "expired"].contains(status) }
-
-/// The id that a user gave.
-func taskID(_ text: String) throws -> TaskID {
-    guard let id = TaskID(text) else {
-        throw CommandFailure(
-            "`\(clipped(text, 60))` is no task id: expected a UUID, such as 01980f4e-5b6a-7c3d-8e9f-0123456789ab")
-    }
-    return id
-}

@@ -1,44 +1,94 @@
 import ApusAPIModel
+import ApusPrimitives
 import ArgumentParser
 import Foundation
 
-/// What can be said of a task, whether it is submitted now, by a schedule, or for a message.
+/// The task fields that submissions, schedules and subscriptions have in common.
 struct TaskOptions: ParsableArguments {
-    @Option(help: "1...10, 10 first. (default: 5)")
-    var priority: Int?
-
-    @Option(help: "(default: default)")
+    @Option(help: "The queue for the task. (default: default)")
     var queue: String?
 
-    @Option(help: "Seconds that one attempt may take. (default: as the queue says, or 300)")
+    @Option(
+        help: "From 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: 5)",
+        transform: OptionValue.priority)
+    var priority: JSONValue?
+
+    @Option(
+        help: .duration("The time limit for each attempt. (default: the queue's setting, or 5m)"),
+        transform: OptionValue.seconds)
     var timeout: Double?
 
-    @Option(help: "Retries after the first attempt. (default: as the queue says, or 3)")
+    @Option(help: "The number of retries after the first attempt. (default: the queue's setting, or 3)")
     var retries: Int?
 
-    @Option(help: ArgumentHelp("Told of the end by a POST, signed as Standard Webhooks.", valueName: "url"))
+    @Option(
+        help: ArgumentHelp(
+            "How the delay between retries grows: exponential, linear, fixed or none.", valueName: "strategy"))
+    var backoff: String?
+
+    @Option(help: .duration("The delay before the first retry."), transform: OptionValue.seconds)
+    var backoffBase: Double?
+
+    @Option(help: .duration("The maximum delay between retries."), transform: OptionValue.seconds)
+    var backoffMax: Double?
+
+    @Option(help: ArgumentHelp("The random share of each retry delay, from 0 to 1.", valueName: "fraction"))
+    var backoffJitter: Double?
+
+    @Option(help: .duration("Expire the task if it has not started within this time."), transform: OptionValue.seconds)
+    var expiresIn: Double?
+
+    @Option(
+        help: ArgumentHelp(
+            "The delivery guarantee: at_least_once or at_most_once. (default: at_least_once)", valueName: "mode"))
+    var delivery: String?
+
+    @Option(
+        name: .customLong("result-ttl"), help: .duration("How long to keep the result or error."),
+        transform: OptionValue.seconds)
+    var resultTTL: Double?
+
+    @Option(
+        help: ArgumentHelp("A searchable label for the task. Can be repeated.", valueName: "key=value"),
+        transform: OptionValue.pair)
+    var metadata: [(key: String, value: String)] = []
+
+    @Option(
+        help: ArgumentHelp(
+            "Tasks with different fairness keys, such as customer IDs, share the queue round-robin.", valueName: "key"))
+    var fairnessKey: String?
+
+    @Option(
+        name: [.customLong("webhook"), .customLong("callback")],
+        help: ArgumentHelp("The webhook URL to call when the task finishes.", valueName: "url"))
     var callback: String?
 
-    @Option(help: ArgumentHelp("Who submits it.", valueName: "name"))
+    @Option(help: ArgumentHelp("The user or service to record as the submitter.", valueName: "name"))
     var submittedBy: String?
 
-    /// The server judges the values.
-    func task(_ type: String, payload: String? = nil) throws -> SubmissionDocument {
-        if let payload {
-            do {
-                _ = try JSONSerialization.jsonObject(with: Data(payload.utf8), options: .fragmentsAllowed)
-            } catch {
-                throw CommandFailure(
-                    "the payload is not JSON: `\(clipped(payload, 100))`; a text needs its own quotes: '\"text\"'")
-            }
-        }
-        var task = SubmissionDocument(taskType: type, payload: payload.map { RawJSON(Array($0.utf8)) })
-        task.priority = priority
-        task.queue = queue
-        task.timeout = timeout
-        task.maxRetries = retries
-        task.callbackURL = callback
-        task.submittedBy = submittedBy
+    /// The node validates the values.
+    func task(_ type: String, payload: String? = nil) throws -> JSONFields {
+        var retry = JSONFields("backoff", backoff)
+        retry.add("base", backoffBase)
+        retry.add("max", backoffMax)
+        retry.add("jitter", backoffJitter)
+        var labels = JSONFields()
+        for (key, value) in metadata { labels.add(key, value) }
+
+        var task = JSONFields("task_type", type)
+        task.add("payload", try payload.map { try givenJSON($0, as: "the payload") })
+        task.add("queue", queue)
+        task.add("priority", priority)
+        task.add("timeout", timeout)
+        task.add("max_retries", retries)
+        task.add("retry", retry.unlessEmpty)
+        task.add("expires_in", expiresIn)
+        task.add("delivery", delivery?.replacing("-", with: "_"))
+        task.add("result_ttl", resultTTL)
+        task.add("metadata", labels.unlessEmpty)
+        task.add("fairness_key", fairnessKey)
+        task.add("callback_url", callback)
+        task.add("submitted_by", submittedBy)
         return task
     }
 }

@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ArgumentParser
 package import Foundation
 
 /// Helpers for files that people edit and save themselves.
@@ -14,20 +15,55 @@ package enum TextFile {
         return Data(text.utf8)
     }
 
+    /// Reads a whole file or pipe.
+    ///
+    /// - Parameter path: - is the standard input.
+    static func contents(of path: String) throws -> Data {
+        let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
+        func failure() -> ValidationError {
+            let reason = String(cString: strerror(errno))
+            return ValidationError("cannot read \(path.isEmpty ? "a file without a name" : name(of: path)): \(reason)")
+        }
+        guard descriptor >= 0 else { throw failure() }
+        defer { if path != "-" { close(descriptor) } }
+        var contents = Data()
+        var buffer = [UInt8](repeating: 0, count: 1 << 16)
+        while true {
+            let count = read(descriptor, &buffer, 1 << 16)
+            if count == 0 { return contents }
+            guard count > 0 || errno == EINTR else { throw failure() }
+            if count > 0 { contents.append(buffer, count: count) }
+        }
+    }
+
     /// Reads a JSON document, and reports a syntax error with its position.
     ///
     /// - Parameter path: - is the standard input.
     static func json(at path: String) throws -> [UInt8] {
-        let bytes = Array(utf8(Data(try Workflow.body(of: path))))
-        // The node enforces its own limit on the depth, and names the field.
-        var parser = JSONPullParser(bytes, maximumDepth: 4 * Limits.jsonDepth)
+        let bytes = Array(utf8(try contents(of: path)))
+        guard bytes.contains(where: { $0 > 0x20 }) else {
+            throw CommandFailure("\(name(of: path)) is empty; expected JSON")
+        }
+        guard !bytes.prefix(4).contains(0) else {
+            throw CommandFailure(
+                "\(name(of: path)) is not UTF-8 (it looks like UTF-16 without a byte order mark, or UTF-32); save it as UTF-8"
+            )
+        }
         do throws(JSONError) {
-            try parser.skipValue()
-            try parser.finish()
+            // In valid JSON a carriage return can only be whitespace, so this turns CRLF into LF and changes no value.
+            return try jsonValue(in: bytes).filter { $0 != 0x0D }
         } catch {
             throw CommandFailure(syntaxError(error.reason, at: error.offset, in: bytes, of: path))
         }
-        return bytes
+    }
+
+    /// Validates a JSON document, and returns it without a byte order mark or surrounding whitespace.
+    static func jsonValue(in bytes: [UInt8]) throws(JSONError) -> [UInt8] {
+        // The node enforces its own limit on the depth, and names the field.
+        var parser = JSONPullParser(bytes, maximumDepth: 4 * Limits.jsonDepth)
+        let range = try parser.skipValue()
+        try parser.finish()
+        return Array(bytes[range])
     }
 
     /// `PATH:LINE:COLUMN: invalid JSON: REASON`

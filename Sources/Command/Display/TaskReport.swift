@@ -9,7 +9,7 @@ struct TaskReport {
     func lines(terminal: Terminal) -> [String] {
         var fields: [(String, String)] = [
             ("id", task.id.description),
-            ("status", terminal.paint(task.status, Self.colour(task.status))),
+            ("status", terminal.paint(statusText(task.status), Self.colour(task.status))),
             ("type", task.taskType),
             ("queue", "\(task.queue), priority \(task.priority)"),
         ]
@@ -18,11 +18,16 @@ struct TaskReport {
             fields.append(("worker", worker + (task.stolenBy == nil ? "" : " (stolen)")))
         }
         var attempts = String(task.attempt)
-        if task.interruptions > 0 { attempts += ", \(task.interruptions) interruptions" }
-        if task.duplicatesDiscarded > 0 { attempts += ", \(task.duplicatesDiscarded) duplicates discarded" }
-        fields.append(("attempt", "\(attempts) (\(task.maxRetries) retries at most)"))
+        if task.interruptions > 0 { attempts += ", " + counted(task.interruptions, "interruption") }
+        if task.duplicatesDiscarded > 0 {
+            attempts += ", \(counted(task.duplicatesDiscarded, "duplicate result")) discarded"
+        }
+        let retries =
+            task.maxRetries == 0 ? "no retries" : "up to " + counted(task.maxRetries, "retry", plural: "retries")
+        fields.append(("attempts", "\(attempts) (\(retries))"))
         fields.append(("created", LocalTime.text(task.createdAt)))
         if let due = task.runAt, !isFinal(task.status) { fields.append(("due", LocalTime.text(due))) }
+        if let expiry = task.expiresAt, !isFinal(task.status) { fields.append(("expires", LocalTime.text(expiry))) }
         if let start = task.startedAt {
             fields.append(("started", "\(LocalTime.text(start)) (waited \(span(task.createdAt, start)))"))
         }
@@ -30,22 +35,7 @@ struct TaskReport {
             fields.append(("finished", LocalTime.text(end) + (task.startedAt.map { " (ran \(span($0, end)))" } ?? "")))
         }
         if task.isCancelRequested && !isFinal(task.status) { fields.append(("cancel", "requested")) }
-        if let submitter = task.submittedBy { fields.append(("submitter", submitter)) }
-        if !task.metadata.isEmpty {
-            let pairs = task.metadata.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
-            fields.append(("metadata", pairs.joined(separator: ", ")))
-        }
-        if let callback = task.callback {
-            let delivery = callback.taskID.map { ", by task \($0)\(callback.status.map { " (\($0))" } ?? "")" } ?? ""
-            fields.append(("callback", callback.url + delivery))
-        }
-        if let unique = task.unique {
-            fields.append(("unique", "\(unique.key), \(unique.onRepeat), requests: \(unique.requests)"))
-        }
-        for awaited in task.awaited ?? [] {
-            let name = awaited.signal.map { "signal \($0)" } ?? "task \(awaited.id)"
-            fields.append(("awaited", "\(name): \(awaited.status ?? "no end seen")"))
-        }
+        fields += relations
         if let payload = task.payload { fields.append(("payload", payload.text)) }
         if let result = task.result {
             fields.append(("result", result.text))
@@ -54,7 +44,8 @@ struct TaskReport {
             fields.append(("result", "null"))
         } else if let bytes = task.resultBytes {
             let holders = (task.resultHolders ?? []).joined(separator: ", ")
-            let fate = holders.isEmpty ? "lost with the disks that kept it" : "kept by \(holders), not to be had now"
+            let fate =
+                holders.isEmpty ? "lost with the disks that stored it" : "stored on \(holders), currently unavailable"
             fields.append(("result", terminal.paint("\(bytes) bytes, \(fate)", .yellow)))
         }
         if let error = task.error {
@@ -62,7 +53,7 @@ struct TaskReport {
                 (
                     "error",
                     terminal.paint("\(printable(error.type)): \(error.message)", .red)
-                        + (error.isRetryable ? "" : " (final)")
+                        + (error.isRetryable ? "" : " (not retryable)")
                 ))
         }
         return fields.flatMap { name, value in
@@ -76,10 +67,40 @@ struct TaskReport {
         }
     }
 
+    /// The fields that identify the task or connect it to other things.
+    private var relations: [(String, String)] {
+        var fields: [(String, String)] = []
+        if let workflow = task.workflow { fields.append(("workflow", workflow.description)) }
+        if let schedule = task.schedule { fields.append(("schedule", schedule)) }
+        if let submitter = task.submittedBy { fields.append(("submitter", submitter)) }
+        if !task.metadata.isEmpty {
+            let pairs = task.metadata.sorted { $0.key < $1.key }.map { "\($0.key)=\($0.value)" }
+            fields.append(("metadata", pairs.joined(separator: ", ")))
+        }
+        let keys = [
+            ("idempotency", task.idempotencyKey), ("ordering", task.orderingKey), ("fairness", task.fairnessKey),
+        ]
+        .compactMap { name, key in key.map { "\(name)=\($0)" } }
+        if !keys.isEmpty { fields.append(("keys", keys.joined(separator: ", "))) }
+        if let unique = task.unique {
+            fields.append(
+                ("unique", "\(unique.key) (on repeat: \(unique.onRepeat); \(counted(unique.requests, "submission")))"))
+        }
+        if let callback = task.callback {
+            let status = callback.status.map { " (\(statusText($0)))" } ?? ""
+            fields.append(("webhook", callback.url + (callback.taskID.map { ", delivery task \($0)\(status)" } ?? "")))
+        }
+        for awaited in task.awaited ?? [] {
+            let name = awaited.signal.map { "signal \($0)" } ?? "task \(awaited.id)"
+            fields.append(("awaited", "\(name): \(awaited.status ?? "no result yet")"))
+        }
+        return fields
+    }
+
     private func span(_ from: Timestamp, _ to: Timestamp) -> String {
         // Two nodes' clocks may differ: what looks negative is shown as nothing.
         let milliseconds = max(0, to.milliseconds - from.milliseconds)
-        return milliseconds < 10_000 ? "\(milliseconds) ms" : age(Double(milliseconds) / 1000)
+        return milliseconds < 10_000 ? "\(milliseconds)ms" : age(Double(milliseconds) / 1000)
     }
 
     static func colour(_ status: String) -> Terminal.Colour? {
@@ -91,5 +112,16 @@ struct TaskReport {
         case "processing": .bold
         default: nil
         }
+    }
+}
+
+/// A task status as people read it. The API calls a running task `processing`.
+func statusText(_ status: String) -> String { status == "processing" ? "running" : status }
+
+/// One line for each field that has a value, with the values aligned.
+func fieldLines(_ fields: [(name: String, value: String?)]) -> [String] {
+    let width = (fields.filter { $0.value != nil }.map(\.name.count).max() ?? 0) + 2
+    return fields.compactMap { name, value in
+        value.map { name.padding(toLength: width, withPad: " ", startingAt: 0) + $0 }
     }
 }

@@ -7,6 +7,8 @@ package struct CommandFailure: Error, CustomStringConvertible {
     package var code: Int32 = 1
     /// A node is there, and TLS with it has failed: that is more than that nobody answers.
     var isOfTLS = false
+    /// The API's problem document as JSON, if the failure is an error response.
+    var problem: [UInt8]?
     package var description: String { message }
 
     package init(_ message: String, code: Int32 = 1) {

@@ -5,36 +5,32 @@ import Foundation
 
 struct Upload: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Has the cluster keep a file, so that every node can read it, and prints its id.")
+        abstract: "Store a file in the cluster and print its ID.")
 
-    @Argument(help: "Up to \(Limits.fileBytes) bytes; - is the standard input.")
+    @Argument(help: "The file to upload, up to \(Limits.fileBytes / 1_000_000) MB, or - for standard input.")
     var file: String
 
-    @Option(help: "Its media type, such as image/png.")
+    @Option(help: "The file's media type, such as image/png.")
     var type = "application/octet-stream"
 
-    @Option(help: "For how long it is kept: 90s, 15m, 2h. (default: a day)")
-    var ttl: String?
+    @Option(help: .duration("How long to keep the file. (default: 1d)"), transform: OptionValue.seconds)
+    var ttl: Double?
 
     @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        var parts = URLComponents()
-        parts.path = "/api/files"
-        var query = file == "-" ? [] : [URLQueryItem(name: "name", value: URL(filePath: file).lastPathComponent)]
-        if let ttl {
-            guard let span = Duration(argument: ttl) else {
-                throw ValidationError("--ttl takes a time such as 90s, 15m or 2h, got \"\(ttl)\".")
-            }
-            query.append(URLQueryItem(name: "ttl", value: "\(span.components.seconds)"))
-        }
-        if !query.isEmpty { parts.queryItems = query }
-        let content = try Workflow.body(of: file)
+        let query = queryItems([
+            ("name", file == "-" ? nil : URL(filePath: file).lastPathComponent),
+            ("ttl", ttl.map { String(Int($0.rounded(.up))) }),
+        ])
+        let content = Array(try TextFile.contents(of: file))
         guard content.count <= Limits.fileBytes else {
-            throw CommandFailure("\(file) has \(content.count) bytes; the cluster keeps files of \(Limits.fileBytes)")
+            throw CommandFailure(
+                "\(TextFile.name(of: file)) is too large: \(content.count) bytes, but the limit is \(Limits.fileBytes)")
         }
         let answer = try await ClusterClient.send(
-            .post, parts.target, to: try await options.cluster.client().living(), body: content, type: type,
+            .post, requestTarget("/api/files", query), to: try await options.cluster.client().living(), body: content,
+            type: type,
             limit: .seconds(120))
         let stored = try answer.document(as: FileDocument.self)
         options.say(answer, "\(stored.id)")
@@ -42,25 +38,32 @@ struct Upload: AsyncParsableCommand {
 }
 
 struct Download: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Gets a file that the cluster keeps.")
+    static let configuration = CommandConfiguration(abstract: "Download a file from the cluster.")
 
-    @Argument(help: "The file's id.")
+    @Argument(help: "The file ID that `apus upload` printed.")
     var id: String
 
-    @Argument(help: "Where it is written; - is the standard output.")
+    @Argument(help: "The path to write to, or - for standard output.")
     var file: String
 
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func run() async throws {
+        let client = try options.cluster.client()
+        let id = try await client.resolveTask(id)
         let answer = try await ClusterClient.send(
-            .get, "/api/files/\(try taskID(id))", to: try await client.client().living(), limit: .seconds(120))
+            .get, "/api/files/\(id)", to: try await client.living(), limit: .seconds(120))
         guard answer.status == 200 else { throw answer.problem }
         do {
             if file == "-" { return try rawOutput.write(contentsOf: Data(answer.body)) }
             try Data(answer.body).write(to: URL(filePath: file))
         } catch {
-            throw CommandFailure("\(file) cannot be written: \(error.localizedDescription)")
+            throw CommandFailure("cannot write \(file): \(error.localizedDescription)")
         }
+        guard options.json else { return }
+        var summary = JSONFields("id", id)
+        summary.add("file", file)
+        summary.add("bytes", answer.body.count)
+        say(json: summary.bytes)
     }
 }

@@ -5,15 +5,17 @@ import Foundation
 
 struct Queues: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Queues of the whole cluster: depth, age and settings. Pauses them, resumes them, sets their limits.",
-        subcommands: [ListQueues.self, PauseQueue.self, ResumeQueue.self, SetQueue.self],
-        defaultSubcommand: ListQueues.self)
+        abstract: "List, pause and configure queues.",
+        discussion: "A queue does not need to be created. It exists as soon as it has a task or a setting.",
+        subcommands: [ListQueues.self, GetQueue.self, SetQueue.self, PauseQueue.self, ResumeQueue.self],
+        defaultSubcommand: ListQueues.self, aliases: ["queue"])
 
     /// Changes settings, and says what holds now. A queue may be set before its first task comes; one that is misspelt looks the same.
     ///
     /// - Parameter refusesTypos: a queue that nobody knows, and whose name is near that of another one, is not changed.
     static func change(
-        _ queue: String, _ fields: [String: JSONValue], _ options: ChangeOptions, refusesTypos: Bool = false
+        _ queue: String, _ fields: [String: JSONValue], _ options: ChangeOptions, action: String,
+        refusesTypos: Bool = false
     ) async throws {
         let path = try pathStep(queue, "queue")
         let client = try options.cluster.client()
@@ -21,16 +23,18 @@ struct Queues: AsyncParsableCommand {
         let known = try? await client.ask(.get, "/api/queues", as: QueuesDocument.self).0.queues.map(\.name)
         if refusesTypos, let known, !known.contains(queue), let nearest = nearestName(to: queue, among: known) {
             throw CommandFailure(
-                "there is no queue `\(queue)`; did you mean `\(nearest)`? Nothing was changed. With --new a queue is paused "
-                    + "before its first task comes", code: 64)
+                "queue `\(queue)` does not exist; did you mean `\(nearest)`? To pause a queue before its first task, add --new",
+                code: 64)
         }
         let (settings, answer) = try await client.ask(
             .patch, "/api/queues/\(path)", body: JSONWriter.bytes(of: JSONValue.object(fields)), limit: .seconds(12),
             as: QueueSettingsDocument.self)
-        options.say(answer, "\(queue): \(describe(settings))")
+        let summary = describe(settings)
+        let hasOtherSettings = summary != "-" && (summary != "paused" || action != "paused")
+        options.say(answer, "Queue \(queue) \(action)." + (hasOtherSettings ? " Settings: \(summary)" : ""))
         if let known, !known.contains(queue) {
             let hint = nearestName(to: queue, among: known).map { "; did you mean `\($0)`?" } ?? ""
-            complain("note: nothing has come to a queue `\(queue)` yet\(hint)")
+            sayWarning("queue `\(queue)` has not received any task yet\(hint)")
         }
     }
 
@@ -39,10 +43,10 @@ struct Queues: AsyncParsableCommand {
         var parts: [String] = []
         if settings.isPaused { parts.append("paused") }
         if let length = settings.maxLength { parts.append("max_length=\(length)") }
-        if let bytes = settings.maxBytes { parts.append("max_bytes=\(bytes)") }
+        if let bytes = settings.maxBytes { parts.append("max_bytes=\(ByteSize.text(bytes))") }
         if let retries = settings.maxRetries { parts.append("max_retries=\(retries)") }
         if let retry = settings.retry { parts.append("backoff=\(retry.backoff)") }
-        if let timeout = settings.timeout { parts.append("timeout=\(shown(timeout))") }
+        if let timeout = settings.timeout { parts.append("timeout=\(durationText(seconds: timeout))") }
         if let rate = settings.rateLimit { parts.append("rate_limit=\(shown(rate))") }
         if let concurrency = settings.concurrency { parts.append("concurrency=\(concurrency)") }
         if settings.weight != 1 { parts.append("weight=\(settings.weight)") }
@@ -55,32 +59,30 @@ struct Queues: AsyncParsableCommand {
 extension Queues {
     struct ListQueues: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "list", abstract: "Shows the queues of the whole cluster.")
+            commandName: "list", abstract: "List queues with their task counts and rates.")
 
-        @Flag(help: "Prints the answer of `GET /api/queues` as it is.")
-        var json = false
+        @OptionGroup var options: ChangeOptions
 
-        @OptionGroup var client: ClientOptions
-
-        private static let shown = [
+        fileprivate static let shown = [
             "pending", "processing", "scheduled", "blocked", "completed", "failed", "cancelled", "expired",
         ]
 
         func run() async throws {
-            let (queues, answer) = try await client.client().ask(.get, "/api/queues", as: QueuesDocument.self)
-            if json { return say(json: answer.body) }
+            let (queues, answer) = try await options.cluster.client().ask(.get, "/api/queues", as: QueuesDocument.self)
+            if options.json { return say(json: answer.body) }
             say(Self.lines(of: queues, terminal: .output))
         }
 
-        private static func rounded(_ value: Double) -> String {
+        fileprivate static func rounded(_ value: Double) -> String {
             value >= 100 || value == value.rounded()
                 ? String(Int(value.rounded())) : String((value * 1000).rounded() / 1000)
         }
 
         static func lines(of queues: QueuesDocument, terminal: Terminal) -> [String] {
+            guard !queues.queues.isEmpty else { return ["No queues found. A queue appears with its first task."] }
             var table = Table(columns: [.init(title: "queue")])
             table.columns += Self.shown.enumerated().map {
-                .init(title: $1, isRightAligned: true, rank: $0 < 2 ? 0 : $0)
+                .init(title: statusText($1), isRightAligned: true, rank: $0 < 2 ? 0 : $0)
             }
             table.columns.append(.init(title: "oldest", isRightAligned: true))
             table.columns += [
@@ -96,8 +98,8 @@ extension Queues {
                 cells.append(Table.Cell(queue.oldestAgeSeconds.map(age) ?? "-"))
                 cells.append(Table.Cell(Self.rounded(queue.recent.arrivalRate)))
                 cells.append(Table.Cell(Self.rounded(queue.recent.completionRate)))
-                cells.append(Table.Cell(queue.recent.wait.p95.map { Self.rounded($0) + " s" } ?? "-"))
-                cells.append(Table.Cell(queue.recent.run.p95.map { Self.rounded($0) + " s" } ?? "-"))
+                cells.append(Table.Cell(queue.recent.wait.p95.map { Self.rounded($0) + "s" } ?? "-"))
+                cells.append(Table.Cell(queue.recent.run.p95.map { Self.rounded($0) + "s" } ?? "-"))
                 cells.append(Table.Cell(clipped(Queues.describe(queue.settings), 40)))
                 table.rows.append(cells)
             }
@@ -107,31 +109,67 @@ extension Queues {
                 lines += wrapped("\(clipped(queue.name, 24)): \(text)", width: terminal.columns)
             }
             let missing = Set(queues.queues.flatMap(\.missing)).sorted()
-            lines += wrapped(
-                "waiting counts: \(Self.rounded(queues.agingSeconds)) s make up for one priority, so a task is overtaken only by "
-                    + "what came at most \(Self.rounded(queues.overtakenSeconds)) s later", width: terminal.columns)
             for queue in queues.queues {
                 guard let types = queue.heldTypes, !types.isEmpty else { continue }
                 lines += wrapped(
-                    "\(queue.name): \(types.joined(separator: ", ")) waits for a circuit breaker, since its tasks fail one after "
-                        + "the other", width: terminal.columns)
+                    "\(queue.name): circuit breaker open for \(types.joined(separator: ", ")) after repeated failures",
+                    width: terminal.columns)
             }
-            if queues.queues.isEmpty { lines.append("no queue holds a task") }
-            if !missing.isEmpty {
-                lines.append("not counted, since they did not answer: \(missing.joined(separator: ", "))")
+            lines += wrapped(
+                "Waiting tasks gain one priority level every \(durationText(seconds: queues.agingSeconds)). After "
+                    + "\(durationText(seconds: queues.overtakenSeconds)), no new task can overtake them.",
+                width: terminal.columns)
+            return lines + incompleteNote(missing)
+        }
+    }
+
+    struct GetQueue: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(commandName: "get", abstract: "Show a queue and its settings.")
+
+        @Argument(help: "The queue name.")
+        var queue: String
+
+        @OptionGroup var options: ChangeOptions
+
+        func run() async throws {
+            let (document, answer) = try await options.cluster.client().ask(
+                .get, "/api/queues/\(try pathStep(queue, "queue"))", as: QueueDocument.self)
+            options.say(answer, lines: Self.lines(of: document))
+        }
+
+        static func lines(of queue: QueueDocument) -> [String] {
+            func percentiles(_ times: QueueDocument.Recent.Times) -> String? {
+                guard let p50 = times.p50, let p95 = times.p95 else { return nil }
+                return "p50 \(ListQueues.rounded(p50))s, p95 \(ListQueues.rounded(p95))s"
             }
-            return lines
+            let counts = ListQueues.shown.filter { queue.depth[$0, default: 0] > 0 }
+                .map { "\(queue.depth[$0, default: 0]) \(statusText($0))" }
+            let recent = queue.recent
+            let rates =
+                "\(ListQueues.rounded(recent.arrivalRate))/s in, \(ListQueues.rounded(recent.completionRate))/s out"
+            let settings = Queues.describe(queue.settings)
+            let breakers = (queue.heldTypes ?? []).joined(separator: ", ")
+            return fieldLines([
+                ("name", queue.name), ("status", queue.settings.isPaused ? "paused" : "active"),
+                ("tasks", counts.isEmpty ? "none" : counts.joined(separator: ", ")),
+                ("waiting", WaitingText.of(queue.waiting ?? [:])), ("oldest", queue.oldestAgeSeconds.map { age($0) }),
+                ("rate", rates), ("wait time", percentiles(recent.wait)), ("run time", percentiles(recent.run)),
+                ("breaker", breakers.isEmpty ? nil : "open for \(breakers)"),
+                ("settings", settings == "-" ? "defaults" : settings),
+            ]) + incompleteNote(queue.missing)
         }
     }
 
     struct PauseQueue: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "pause", abstract: "Starts nothing more of a queue, anywhere. What runs goes on.")
+            commandName: "pause", abstract: "Pause a queue on all nodes.",
+            discussion:
+                "Running tasks continue. New tasks are still accepted, but do not start until the queue is resumed.")
 
-        @Argument(help: "The queue.")
+        @Argument(help: "The queue name.")
         var queue: String
 
-        @Flag(help: "The queue has had no task yet, and its name is meant as it is.")
+        @Flag(help: "Pause a queue that has no tasks yet, even if its name looks like a typo.")
         var new = false
 
         @OptionGroup var change: ChangeOptions
@@ -139,65 +177,99 @@ extension Queues {
         /// Scripts pause queues ahead of their tasks, and nobody is there to say `--new`: they only get a note.
         func run() async throws {
             try await Queues.change(
-                queue, ["paused": .bool(true)], change, refusesTypos: !new && Terminal.output.isInteractive)
+                queue, ["paused": .bool(true)], change, action: "paused",
+                refusesTypos: !new && Terminal.output.isInteractive)
         }
     }
 
     struct ResumeQueue: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "resume", abstract: "Lets a paused queue go on.")
+            commandName: "resume", abstract: "Resume a paused queue.")
 
-        @Argument(help: "The queue.")
+        @Argument(help: "The queue name.")
         var queue: String
 
         @OptionGroup var change: ChangeOptions
 
-        func run() async throws { try await Queues.change(queue, ["paused": .bool(false)], change) }
+        func run() async throws { try await Queues.change(queue, ["paused": .bool(false)], change, action: "resumed") }
     }
 
     struct SetQueue: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "set",
-            abstract: "Sets what holds for a queue in the whole cluster: key=value, or key= to take it back.",
+            abstract: "Change a queue's cluster-wide settings.",
             discussion: """
-                Keys: paused, max_length, max_bytes, max_retries, timeout (seconds), weight (1...1000), rate_limit (starts a second), \
-                concurrency (tasks that run at the same time), and backoff (exponential, linear, fixed, none).
-                """)
+                Example:
+                  apus queues set mail rate_limit=10 timeout=2m
 
-        @Argument(help: "The queue.")
+                Settings:
+                  concurrency  Maximum number of tasks running at once
+                  rate_limit   Maximum number of task starts per second
+                  weight       Share relative to other queues, from 1 to 1000
+                  max_length   Maximum number of unfinished tasks
+                  max_bytes    Maximum size of unfinished tasks, such as 2G
+                  timeout      Default time limit for each attempt, such as 5m
+                  max_retries  Default number of retries
+                  backoff      Default backoff: exponential, linear, fixed or none
+                  paused       true or false
+                """, aliases: ["create"])
+
+        @Argument(help: "The queue name.")
         var queue: String
 
-        @Argument(help: "What to set: key=value ...")
-        var settings: [String]
+        @Argument(help: "The settings, each as KEY=VALUE. An empty value restores the default.")
+        var settings: [String] = []
 
         @OptionGroup var change: ChangeOptions
 
-        func run() async throws { try await Queues.change(queue, try Self.fields(of: settings), change) }
+        func run() async throws {
+            try await Queues.change(queue, try Self.fields(of: settings), change, action: "updated")
+        }
 
         /// The server judges the values, and names the keys that it knows.
         static func fields(of settings: [String]) throws -> [String: JSONValue] {
-            guard !settings.isEmpty else { throw ValidationError("Say what to set: key=value.") }
+            guard !settings.isEmpty else {
+                throw ValidationError(
+                    "specify at least one setting, such as concurrency=4; see `\(calledAs) queues set --help`")
+            }
             var fields: [String: JSONValue] = [:]
             for setting in settings {
                 let parts = setting.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
-                guard parts.count == 2, let key = parts.first, !key.isEmpty else {
-                    throw ValidationError("\"\(setting)\" is not key=value.")
+                guard parts.count == 2, let key = parts.first.map({ String($0).replacing("-", with: "_") }),
+                    !key.isEmpty
+                else {
+                    throw ValidationError("`\(setting)` is not a setting; expected KEY=VALUE, such as concurrency=4")
                 }
-                let value = String(parts[1])
-                let json: JSONValue =
-                    switch value {
-                    case "": .null
-                    case "true": .bool(true)
-                    case "false": .bool(false)
-                    default: Int64(value).map { .integer($0) } ?? Double(value).map { .number($0) } ?? .string(value)
-                    }
+                let json = try value(of: key, String(parts[1]))
                 if key == "backoff" {
                     fields["retry"] = json == .null ? .null : .object(["backoff": json])
                 } else {
-                    fields[String(key)] = json
+                    fields[key] = json
                 }
             }
             return fields
+        }
+
+        private static func value(of key: String, _ text: String) throws -> JSONValue {
+            if text.isEmpty { return .null }
+            if let number = Int64(text) { return .integer(number) }
+            switch key {
+            case "timeout":
+                guard let duration = Duration(argument: text) else {
+                    throw ValidationError("invalid timeout `\(text)`; expected a duration such as 30s or 5m")
+                }
+                return .number(duration / .seconds(1))
+            case "max_bytes":
+                guard let bytes = ByteSize.parse(text) else {
+                    throw ValidationError("invalid max_bytes `\(text)`; expected a size such as 512M or 2G")
+                }
+                return .integer(Int64(bytes))
+            default:
+                if let flag = Bool(text) { return .bool(flag) }
+                // JSON has no infinity or NaN: they would be sent as null, which resets the setting.
+                if let number = Double(text), number.isFinite { return .number(number) }
+                return .string(text)
+            }
         }
     }
 }

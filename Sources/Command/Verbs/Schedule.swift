@@ -5,50 +5,53 @@ import Foundation
 
 struct Schedule: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Schedules: tasks that are submitted again and again, by a cron expression or an interval.",
+        commandName: "schedules", abstract: "Manage cron and interval schedules.",
         subcommands: [
             ListSchedules.self, GetSchedule.self, SetSchedule.self, PauseSchedule.self, ResumeSchedule.self,
             DeleteSchedule.self,
-        ], defaultSubcommand: ListSchedules.self)
+        ], defaultSubcommand: ListSchedules.self, aliases: ["schedule"])
 
     static func path(of name: String) throws -> String { "/api/schedules/\(try pathStep(name, "schedule"))" }
 
-    /// Sets it whole, and says what holds now.
-    static func put(_ name: String, _ body: [UInt8], _ options: ChangeOptions) async throws {
+    /// Creates or replaces a schedule, and prints its next run.
+    ///
+    /// - Parameter action: names the change in the confirmation, if it is more specific than `created` or `updated`.
+    static func put(_ name: String, _ body: [UInt8], _ options: ChangeOptions, action: String? = nil) async throws {
         let (schedule, answer) = try await options.cluster.client().ask(
             .put, try path(of: name), body: body, limit: .seconds(12), as: ScheduleDocument.self)
-        options.say(answer, ScheduleText(schedule: schedule).summary)
+        let text = ScheduleText(schedule: schedule)
+        let change = action ?? (answer.status == 201 ? "created" : "updated") + (schedule.isPaused ? " (paused)" : "")
+        let next = schedule.isPaused ? "" : " Next run: \(text.next)."
+        options.say(answer, "Schedule \(name) \(change): \(schedule.task.taskType), \(text.when).\(next)")
     }
 
     /// Another setting for whether it is paused; all else stays.
     static func pause(_ name: String, _ isPaused: Bool, _ options: ChangeOptions) async throws {
         var (schedule, _) = try await options.cluster.client().ask(.get, try path(of: name), as: ScheduleDocument.self)
         schedule.isPaused = isPaused
-        try await put(name, schedule.body, options)
+        try await put(name, schedule.body, options, action: isPaused ? "paused" : "resumed")
     }
 }
 
 extension Schedule {
     struct ListSchedules: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "list", abstract: "Shows the schedules of the cluster.")
+            commandName: "list", abstract: "List schedules.")
 
-        @Flag(help: "Prints the answer of `GET /api/schedules` as it is.")
-        var json = false
-
-        @OptionGroup var client: ClientOptions
+        @OptionGroup var options: ChangeOptions
 
         func run() async throws {
-            let (schedules, answer) = try await client.client().ask(
+            let (schedules, answer) = try await options.cluster.client().ask(
                 .get, "/api/schedules", as: SchedulesDocument.self)
-            if json { return say(json: answer.body) }
+            if options.json { return say(json: answer.body) }
             say(Self.lines(of: schedules, terminal: .output))
         }
 
         static func lines(of schedules: SchedulesDocument, terminal: Terminal) -> [String] {
             var table = Table(columns: [
-                .init(title: "schedule"), .init(title: "when"), .init(title: "task"), .init(title: "overlap", rank: 2),
-                .init(title: "next", isWhole: true), .init(title: "last", rank: 1), .init(title: "home", rank: 3),
+                .init(title: "schedule"), .init(title: "when"), .init(title: "type"), .init(title: "overlap", rank: 2),
+                .init(title: "next run", isWhole: true), .init(title: "last run", rank: 1),
+                .init(title: "node", rank: 3),
             ])
             table.rows = schedules.schedules.map { schedule in
                 let text = ScheduleText(schedule: schedule)
@@ -58,101 +61,100 @@ extension Schedule {
                     Table.Cell(text.next), Table.Cell(text.last), Table.Cell(schedule.home ?? "-"),
                 ]
             }
-            var lines = table.lines(width: terminal.columns ?? 140, terminal: terminal)
-            if schedules.schedules.isEmpty { lines.append("no schedule") }
-            return lines
+            return table.rows.isEmpty
+                ? ["No schedules found."] : table.lines(width: terminal.columns ?? 140, terminal: terminal)
         }
     }
 
     struct GetSchedule: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "get", abstract: "Shows a schedule: when it fires next, and what became of its last firings.")
+            commandName: "get", abstract: "Show a schedule with its next and recent runs.")
 
-        @Argument(help: "The schedule's name.")
+        @Argument(help: "The schedule name.")
         var name: String
 
-        @Flag(help: "Prints the answer of `GET /api/schedules/NAME` as it is.")
-        var json = false
-
-        @OptionGroup var client: ClientOptions
+        @OptionGroup var options: ChangeOptions
 
         func run() async throws {
-            let (schedule, answer) = try await client.client().ask(
+            let (schedule, answer) = try await options.cluster.client().ask(
                 .get, try Schedule.path(of: name), as: ScheduleDocument.self)
-            if json { return say(json: answer.body) }
+            if options.json { return say(json: answer.body) }
             say(ScheduleText(schedule: schedule).lines)
         }
     }
 
     struct SetSchedule: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "set", abstract: "Makes a schedule, or changes it as a whole.",
+            commandName: "set", abstract: "Create or replace a schedule.",
+            usage: "apus schedules set <name> <type> [<json>] (--cron <expression> | --every <duration>) [<options>]",
             discussion: """
-                Examples: apus schedule set report --cron '0 9 * * 1-5' --time-zone Europe/Zurich email '{"to": "..."}'
-                          apus schedule set tick --every 30s --overlap skip noop
-                """)
+                Options that you leave out are reset to their defaults.
 
-        @Argument(help: "The schedule's name.")
+                Examples:
+                  apus schedules set tick noop --every 30s
+                  apus schedules set report email @mail.json --cron '0 9 * * 1-5'
+                """, aliases: ["create"])
+
+        @Argument(help: "The schedule name.")
         var name: String
 
-        @Argument(help: "Which handler: echo, sleep, email ...")
+        @Argument(help: "The task type to submit, such as echo or email.")
         var type: String
 
-        @Argument(help: ArgumentHelp("Any JSON value. (default: null)", valueName: "json"))
+        @Argument(help: .json("The payload"))
         var payload: String?
 
-        @Option(help: "minute hour day month weekday, or with the second before them; or @daily, @hourly ...")
+        @Option(
+            help: ArgumentHelp(
+                "A cron expression (minute hour day month weekday, optionally with seconds first), or a shortcut such as @daily or @hourly.",
+                valueName: "expression"))
         var cron: String?
 
-        @Option(help: "Instead of --cron: 30s, 5m, 2h, 1d.")
-        var every: String?
+        @Option(help: .duration("Run at this interval, such as 30s, 5m or 1d."), transform: OptionValue.seconds)
+        var every: Double?
 
-        @Option(help: "Of the cron expression: Europe/Zurich ... (default: UTC)")
+        @Option(help: "The time zone of the cron expression, such as Europe/Zurich. (default: UTC)")
         var timeZone: String?
 
-        @Option(help: "Each task starts up to so much later: 10s, 5m ...")
-        var jitter: String?
+        @Option(help: .duration("Delay each run by a random time up to this duration."), transform: OptionValue.seconds)
+        var jitter: Double?
 
-        @Option(help: "While an earlier task is open: skip, queue or replace. (default: skip)")
+        @Option(help: "What to do if the previous task is unfinished: skip, queue or replace. (default: skip)")
         var overlap: String?
 
-        @Option(help: "What was missed while the cluster was away: none, one or all. (default: none)")
+        @Option(help: "How many runs to make up after the cluster was down: none, one or all. (default: none)")
         var catchUp: String?
 
-        @Flag(help: "It does not fire until `schedule resume`.")
+        @Flag(help: "Keep the schedule paused until `apus schedules resume`.")
         var paused = false
 
-        @OptionGroup var options: TaskOptions
+        @OptionGroup(title: "Task options") var options: TaskOptions
 
         @OptionGroup var change: ChangeOptions
 
         func run() async throws { try await Schedule.put(name, try body(), change) }
 
-        /// The server judges the values.
+        /// The node validates the values.
         func body() throws -> [UInt8] {
-            let members = ScheduleBody(
-                cron: cron, interval: try every.map { try Self.seconds($0, "--every") }, timeZone: timeZone,
-                jitter: try jitter.map { try Self.seconds($0, "--jitter") }, overlap: overlap, catchUp: catchUp,
-                isPaused: paused, task: try options.task(type, payload: payload))
-            return JSONWriter.bytes(of: members)
-        }
-
-        static func seconds(_ text: String, _ option: String) throws -> Double {
-            let units: [Character: Double] = ["s": 1, "m": 60, "h": 3600, "d": 86_400]
-            let unit = text.last.flatMap { units[$0] }
-            guard let number = Double(unit == nil ? text[...] : text.dropLast()), number.isFinite, number >= 0 else {
-                throw ValidationError("\(option) \"\(text)\": expected a time such as 30s, 5m, 2h or 1d.")
-            }
-            return number * (unit ?? 1)
+            guard (cron == nil) != (every == nil) else { throw CommandFailure("specify either --cron or --every") }
+            var fields = JSONFields("cron", cron)
+            fields.add("interval", every)
+            fields.add("time_zone", timeZone)
+            fields.add("jitter", jitter)
+            fields.add("overlap", overlap)
+            fields.add("catch_up", catchUp)
+            fields.add("paused", paused)
+            fields.add("task", try options.task(type, payload: payload))
+            return fields.bytes
         }
     }
 
     struct PauseSchedule: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "pause", abstract: "Lets a schedule fire no more. What it would have fired is not made up for."
-        )
+            commandName: "pause", abstract: "Pause a schedule.",
+            discussion: "Runs that fall due while the schedule is paused are skipped.")
 
-        @Argument(help: "The schedule's name.")
+        @Argument(help: "The schedule name.")
         var name: String
 
         @OptionGroup var change: ChangeOptions
@@ -162,9 +164,9 @@ extension Schedule {
 
     struct ResumeSchedule: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "resume", abstract: "Lets a paused schedule fire again.")
+            commandName: "resume", abstract: "Resume a paused schedule.")
 
-        @Argument(help: "The schedule's name.")
+        @Argument(help: "The schedule name.")
         var name: String
 
         @OptionGroup var change: ChangeOptions
@@ -174,88 +176,53 @@ extension Schedule {
 
     struct DeleteSchedule: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "delete", abstract: "Ends a schedule. Tasks that it has submitted go on.")
+            commandName: "delete", abstract: "Delete a schedule.", discussion: "Existing tasks are not affected.",
+            aliases: ["remove"])
 
-        @Argument(help: "The schedule's name.")
+        @Argument(help: "The schedule name.")
         var name: String
 
         @OptionGroup var change: ChangeOptions
 
         func run() async throws {
-            let node = try await change.cluster.client().living()
-            let answer = try await ClusterClient.send(
-                .delete, try Schedule.path(of: name), to: node, limit: .seconds(12))
-            guard answer.status == 204 else { throw answer.problem }
-            change.say(answer, "\(name): deleted")
+            let answer = try await change.cluster.client().delete(try Schedule.path(of: name))
+            change.say(answer, "Schedule \(name) deleted.")
         }
     }
 }
 
-/// Body of `PUT /api/schedules/NAME`: what is nil is left to the server's defaults.
-private struct ScheduleBody: JSONWritable {
-    var cron: String?
-    var interval: Double?
-    var timeZone: String?
-    var jitter: Double?
-    var overlap: String?
-    var catchUp: String?
-    var isPaused: Bool
-    var task: SubmissionDocument
-
-    enum CodingKeys: String, CodingKey {
-        case cron, interval, jitter, overlap, task
-        case timeZone = "time_zone"
-        case catchUp = "catch_up"
-        case isPaused = "paused"
-    }
-
-    func write(to json: inout JSONWriter) {
-        json.object(CodingKeys.self) { object in
-            if let cron { object.put(.cron, cron) }
-            if let interval { object.put(.interval, interval) }
-            if let timeZone { object.put(.timeZone, timeZone) }
-            if let jitter { object.put(.jitter, jitter) }
-            if let overlap { object.put(.overlap, overlap) }
-            if let catchUp { object.put(.catchUp, catchUp) }
-            object.put(.isPaused, isPaused)
-            object.put(.task, task)
-        }
-    }
-}
-
-/// What `schedule` prints.
+/// What `schedules` prints.
 struct ScheduleText {
     var schedule: ScheduleDocument
 
     var when: String {
-        if let cron = schedule.cron { return "\(cron) \(schedule.timeZone ?? "")" }
-        let seconds = schedule.interval ?? 0
-        return "every \(Int(exactly: seconds).map(String.init) ?? String(seconds)) s"
+        if let cron = schedule.cron { return "\(cron) \(schedule.timeZone ?? "UTC")" }
+        return "every " + durationText(seconds: schedule.interval ?? 0)
     }
 
     var next: String { schedule.isPaused ? "paused" : schedule.next.first.map { LocalTime.text($0) } ?? "never" }
 
-    var last: String { schedule.recent.first.map { "\($0.outcome) \(LocalTime.text($0.time))" } ?? "-" }
-
-    var summary: String { "\(schedule.name): \(when), \(schedule.task.taskType), next \(next)" }
+    var last: String {
+        schedule.recent.first.map { LocalTime.text($0.time) + ($0.outcome == "fired" ? "" : " (skipped)") } ?? "-"
+    }
 
     var lines: [String] {
-        var lines = [
-            summary,
-            "overlap \(schedule.overlap), catch_up \(schedule.catchUp), jitter \(schedule.jitter) s, queue "
-                + "\(schedule.task.queue ?? "default"), version \(schedule.version) since \(LocalTime.text(schedule.changedAt)), home "
-                + (schedule.home ?? "-"),
+        var fields: [(name: String, value: String?)] = [
+            ("name", schedule.name), ("status", schedule.isPaused ? "paused" : "active"), ("when", when),
+            ("type", schedule.task.taskType), ("queue", schedule.task.queue ?? "default"),
+            ("payload", schedule.task.payload?.oneLine), ("overlap", schedule.overlap), ("catch-up", schedule.catchUp),
+            ("jitter", durationText(seconds: schedule.jitter)), ("node", schedule.home),
+            ("changed", "\(LocalTime.text(schedule.changedAt)) (version \(schedule.version))"),
+            ("problem", schedule.problem),
         ]
-        if let problem = schedule.problem { lines.append("problem: \(problem)") }
-        lines += schedule.next.map { "next      \(LocalTime.text($0))" }
-        lines += schedule.recent.map { firing in
-            let column = firing.outcome.padding(toLength: 9, withPad: " ", startingAt: 0)
-            let reason = firing.outcome == "fired" ? "" : "since it was open: "
-            return "\(column) \(LocalTime.text(firing.time))  \(reason)\(firing.taskID)"
+        for time in schedule.next { fields.append(("next", LocalTime.text(time))) }
+        for run in schedule.recent {
+            let task = "\(LocalTime.text(run.time))  task \(run.taskID)"
+            fields.append(run.outcome == "fired" ? ("fired", task) : ("skipped", task + " was still unfinished"))
         }
-        lines += (schedule.missed ?? []).map {
-            "missed    \(LocalTime.text($0))  nobody could decide about it in time"
+        for time in schedule.missed ?? [] {
+            fields.append(("missed", "\(LocalTime.text(time))  no node could start this run in time"))
         }
-        return lines
+        return fieldLines(fields)
     }
 }

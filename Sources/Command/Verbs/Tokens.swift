@@ -6,11 +6,11 @@ import Foundation
 
 struct TokenVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "token", abstract: "Makes, shows and revokes the tokens of clients.",
+        commandName: "tokens", abstract: "Manage API tokens and authentication.",
         discussion:
-            "These verbs send the token of APUS_TOKEN, or else the operator's, which is made of APUS_CLUSTER_KEY.",
-        subcommands: [Add.self, ListTokens.self, Revoke.self, Require.self, Relax.self, Link.self],
-        defaultSubcommand: ListTokens.self, aliases: ["tokens"])
+            "These commands authenticate with APUS_TOKEN or, if it is not set, with the admin token derived from APUS_CLUSTER_KEY.",
+        subcommands: [ListTokens.self, GetToken.self, Add.self, Revoke.self, Require.self, Relax.self, Link.self],
+        defaultSubcommand: ListTokens.self, aliases: ["token"])
 
     /// A change waits for nodes that do not answer.
     private static let patience = Duration.seconds(20)
@@ -18,7 +18,8 @@ struct TokenVerb: AsyncParsableCommand {
     private static func path(_ name: String) throws -> String {
         // It would stand in the logs of proxies.
         guard !name.hasPrefix("apus_") else {
-            throw ValidationError("Expected the name of a token, not the token: mailer for apus_mailer_...")
+            throw ValidationError(
+                "expected the token's name, not the token itself; the name of apus_mailer_... is mailer")
         }
         return "/api/tokens/\(try pathStep(name, "token"))"
     }
@@ -28,10 +29,10 @@ struct TokenVerb: AsyncParsableCommand {
     }
 
     private static func add(
-        _ name: String, _ given: [String: JSONValue], expires: String?, at client: ClientOptions
+        _ name: String, _ given: [String: JSONValue], expires: Double?, at client: ClientOptions
     ) async throws -> (document: NewTokenDocument, answer: ClusterClient.Answer) {
         var fields = given
-        if let expires { fields["expires_in"] = .number(try Schedule.SetSchedule.seconds(expires, "--expires")) }
+        if let expires { fields["expires_in"] = .number(expires) }
         return try await client.client().ask(
             .post, try path(name), body: JSONWriter.bytes(of: JSONValue.object(fields)), limit: patience,
             as: NewTokenDocument.self)
@@ -41,26 +42,37 @@ struct TokenVerb: AsyncParsableCommand {
 extension TokenVerb {
     struct Add: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Makes a token and prints it, this once.",
-            discussion: "Example: apus token add mailer --scopes submit,work --queues 'mail.*'")
+            commandName: "create", abstract: "Create an API token and print it.",
+            discussion: """
+                The token is shown only once.
 
-        @Argument(help: "Who it is for; the log calls it so.")
+                Example:
+                  apus tokens create mailer --scopes submit,work --queues 'mail.*'
+                """, aliases: ["add"])
+
+        @Argument(help: "A name that identifies the client in logs.")
         var name: String
 
-        @Option(help: "What it allows, separated by commas: submit, work, watch, read, admin.")
+        @Option(help: "The permissions, separated by commas: submit, work, watch, read, admin.")
         var scopes: String
 
-        @Option(help: "Only tasks of these queues: names, or their beginnings and *. (default: all)")
+        @Option(
+            help:
+                "Restrict the token to these queues, separated by commas. A trailing * matches a prefix. (default: all)"
+        )
         var queues: String?
 
-        @Option(help: "Only tasks of these types, likewise. (default: all)")
+        @Option(help: "Restrict the token to these task types, in the same form as --queues. (default: all)")
         var types: String?
 
-        @Option(help: "Requests a second at each node. (default: any number)")
+        @Option(help: "The maximum number of requests per second on each node. (default: no limit)")
         var rate: Int?
 
-        @Option(help: ArgumentHelp("It ends after so long, such as 12h or 90d. (default: never)", valueName: "time"))
-        var expires: String?
+        @Option(
+            help: ArgumentHelp(
+                "How long the token is valid, such as 12h or 90d. (default: no expiry)", valueName: "duration"),
+            transform: OptionValue.seconds)
+        var expires: Double?
 
         @OptionGroup var change: ChangeOptions
 
@@ -70,7 +82,7 @@ extension TokenVerb {
                 guard let text else { continue }
                 // An empty variable of a script must not make a token for everything.
                 guard TokenVerb.list(text) != .array([]) else {
-                    throw ValidationError("--\(key) is empty: leave it out for all \(key).")
+                    throw ValidationError("--\(key) is empty; omit it to allow all \(key)")
                 }
                 fields[key] = TokenVerb.list(text)
             }
@@ -82,56 +94,85 @@ extension TokenVerb {
 
     struct ListTokens: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "list", abstract: "Shows all tokens, without their secrets.")
+            commandName: "list", abstract: "List API tokens, without their secrets.")
 
-        @Flag(help: "Prints the answer of `GET /api/tokens` as it is.")
-        var json = false
-
-        @OptionGroup var client: ClientOptions
+        @OptionGroup var options: ChangeOptions
 
         func run() async throws {
-            let (document, answer) = try await client.client().ask(.get, "/api/tokens", as: TokensDocument.self)
-            if json { return say(json: answer.body) }
-            let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
-            let titles = ["token", "scopes", "queues", "types", "rate", LocalTime.title("expires", nil)]
+            let (document, answer) = try await options.cluster.client().ask(
+                .get, "/api/tokens", as: TokensDocument.self)
+            if options.json { return say(json: answer.body) }
+            let titles = ["name", "scopes", "queues", "types", "rate", LocalTime.title("expires", nil)]
             var table = Table(columns: titles.map { .init(title: $0) })
             for token in document.tokens {
                 let lists = [token.scopes, token.queues, token.types].map {
                     $0.isEmpty ? "*" : $0.joined(separator: ",")
                 }
-                let end = token.expiresAt.map { $0 <= now ? "expired" : String(LocalTime.cell($0).dropLast(7)) }
+                let end = token.expiresAt.map {
+                    $0 <= Timestamp.now ? "expired" : String(LocalTime.cell($0).dropLast(7))
+                }
                 let cells = [token.name] + lists + [token.rate.map { "\($0)/s" } ?? "-", end ?? "never"]
                 table.rows.append(cells.map { Table.Cell(clipped($0, 63)) })
             }
             let lines = table.lines(width: Terminal.output.columns ?? 120, terminal: .output)
-            say(document.tokens.isEmpty ? ["there are no tokens"] : lines)
+            say(document.tokens.isEmpty ? ["No API tokens found."] : lines)
             say(TokenVerb.sentence(isRequired: document.required))
+        }
+    }
+
+    struct GetToken: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "get", abstract: "Show an API token, without its secret.")
+
+        @Argument(help: "The token name.")
+        var name: String
+
+        @OptionGroup var options: ChangeOptions
+
+        func run() async throws {
+            // Rejects a secret that was given in place of a name, before an error message can repeat it.
+            _ = try TokenVerb.path(name)
+            let tokens = try await options.cluster.client().ask(.get, "/api/tokens", as: TokensDocument.self).document
+                .tokens
+            guard let token = tokens.first(where: { $0.name == name }) else {
+                let hint = nearestName(to: name, among: tokens.map(\.name)).map { "; did you mean `\($0)`?" } ?? ""
+                throw CommandFailure("token `\(name)` not found\(hint)")
+            }
+            if options.json { return say(json: JSONWriter.bytes(of: token)) }
+            func list(_ names: [String]) -> String { names.isEmpty ? "all" : names.joined(separator: ", ") }
+            let rate = token.rate.map { "\($0)/s on each node" } ?? "no limit"
+            let expiry = token.expiresAt.map { LocalTime.text($0) } ?? "never"
+            say(
+                fieldLines([
+                    ("name", token.name), ("scopes", list(token.scopes)), ("queues", list(token.queues)),
+                    ("types", list(token.types)), ("rate", rate), ("created", LocalTime.text(token.createdAt)),
+                    ("expires", expiry),
+                ]))
         }
     }
 
     struct Revoke: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Revokes a token. When this ends, no node takes it any more.")
+            commandName: "delete", abstract: "Revoke an API token.",
+            discussion: "Once the command returns, no node accepts the token.", aliases: ["revoke", "remove"])
 
-        @Argument(help: "The name of the token.")
+        @Argument(help: "The token name.")
         var name: String
 
         @OptionGroup var change: ChangeOptions
 
         func run() async throws {
             let path = try TokenVerb.path(name)
-            let answer = try await ClusterClient.send(
-                .delete, path, to: try await change.cluster.client().living(), limit: TokenVerb.patience)
-            guard answer.status == 204 else { throw answer.problem }
-            change.say(answer, "\(name) is revoked at all nodes")
+            let answer = try await change.cluster.client().delete(path, limit: TokenVerb.patience)
+            change.say(answer, "Token \(name) revoked on all nodes.")
         }
     }
 
     struct Require: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Has every node that listens beyond its machine want a token.")
+            abstract: "Require a token on all non-loopback nodes.")
 
-        @Flag(help: "Also if somebody has asked without a token in the last hour.")
+        @Flag(help: "Continue even if unauthenticated requests arrived in the last hour.")
         var yes = false
 
         @OptionGroup var change: ChangeOptions
@@ -141,7 +182,7 @@ extension TokenVerb {
             if !yes {
                 let access = try await client.ask(.get, "/api/access", as: AccessDocument.self).document
                 if let doubt = Self.doubt(access) {
-                    throw CommandFailure("\(doubt); nothing was changed. --yes requires tokens all the same")
+                    throw CommandFailure("\(doubt); nothing was changed. Pass --yes to require tokens anyway")
                 }
             }
             let answer = try await client.ask(
@@ -157,11 +198,11 @@ extension TokenVerb {
             if !access.withoutToken.isEmpty {
                 let more = access.withoutToken.count > 20 ? " and \(access.withoutToken.count - 20) more" : ""
                 parts.append(
-                    "requests without a token have come in the last hour from "
+                    "unauthenticated requests arrived in the last hour from "
                         + access.withoutToken.prefix(20).joined(separator: ", ") + more)
             }
             if !access.missing.isEmpty {
-                parts.append("\(access.missing.joined(separator: ", ")) did not say who has asked without a token")
+                parts.append("could not check \(access.missing.joined(separator: ", ")) for unauthenticated requests")
             }
             return parts.isEmpty ? nil : parts.joined(separator: "; ")
         }
@@ -169,7 +210,7 @@ extension TokenVerb {
 
     struct Relax: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Lets nodes answer without a token again. The tokens are kept.")
+            abstract: "Stop requiring tokens.", discussion: "Existing tokens are kept.")
 
         @OptionGroup var change: ChangeOptions
 
@@ -183,29 +224,34 @@ extension TokenVerb {
 
     struct Link: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Prints an address of the dashboard with a new token that ends by itself.")
+            abstract: "Print a dashboard link with a temporary token.")
 
-        @Option(help: "What it allows, separated by commas: watch, read, submit, admin.")
+        @Option(help: "The permissions, separated by commas: watch, read, submit, admin.")
         var scopes = "read"
 
-        @Option(help: ArgumentHelp("It ends after so long.", valueName: "time"))
-        var expires = "12h"
+        @Option(help: .duration("How long the link is valid. (default: 12h)"), transform: OptionValue.seconds)
+        var expires: Double?
 
-        @OptionGroup var client: ClientOptions
+        @OptionGroup var options: ChangeOptions
 
         func run() async throws {
             let name = "link-\(String(UInt32.random(in: 1 << 28 ... .max), radix: 16))"
             // The page shows nothing without its numbers.
             let (document, answer) = try await TokenVerb.add(
-                name, ["scopes": TokenVerb.list(scopes + ",watch")], expires: expires, at: client)
+                name, ["scopes": TokenVerb.list(scopes + ",watch")], expires: expires ?? 43_200, at: options.cluster)
             // Browsers send no server what stands behind the #.
-            say("\(answer.url)/#token=\(document.token)")
+            let url = "\(answer.url)/#token=\(document.token)"
+            guard options.json else { return say(url) }
+            var link = JSONFields("url", url)
+            link.add("name", name)
+            link.add("expires_at", document.settings.expiresAt)
+            say(json: link.bytes)
         }
     }
 
     fileprivate static func sentence(isRequired: Bool) -> String {
         isRequired
-            ? "tokens are required at every node that listens beyond its machine"
-            : "tokens are not required, but at nodes that were started with --tokens required"
+            ? "Authentication is on: every node that listens on a non-loopback address requires a token."
+            : "Authentication is off, except on nodes started with --tokens required."
     }
 }

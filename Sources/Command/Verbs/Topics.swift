@@ -5,146 +5,161 @@ import Foundation
 
 struct Publish: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Publishes a message: each subscription whose pattern fits the topic gets a task.")
+        abstract: "Publish a message to a topic.",
+        discussion: "Every subscription whose pattern matches the topic gets a task.")
 
-    @Argument(help: "Words with dots between them: orders.eu.paid.")
+    @Argument(help: "The topic: words separated by dots, such as orders.eu.paid.")
     var topic: String
 
-    @Argument(help: ArgumentHelp("Any JSON value. (default: null)", valueName: "json"))
+    @Argument(help: .json("The message"))
     var payload: String?
 
-    @Option(help: "Publishes it once under this key, however often it is sent.")
+    @Option(
+        name: [.customLong("idempotency-key"), .customLong("key")],
+        help: ArgumentHelp("Repeating the command with this key does not publish the message again.", valueName: "key"))
     var key: String?
 
-    @Option(help: "1...10, 10 first. (default: that of each subscription)")
-    var priority: Int?
+    @Option(
+        help:
+            "From 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: each subscription's priority)",
+        transform: OptionValue.priority)
+    var priority: JSONValue?
 
-    @Flag(help: "Prints the answer as it is.")
-    var json = false
-
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        var fields: [String: JSONValue] = [:]
-        if let payload { fields["payload"] = try Self.value(payload) }
-        if let key { fields["idempotency_key"] = .string(key) }
-        if let priority { fields["priority"] = .integer(Int64(priority)) }
-        let (message, answer) = try await client.client().ask(
+        var fields = JSONFields("payload", try payload.map { try givenJSON($0, as: "the message") })
+        fields.add("idempotency_key", key)
+        fields.add("priority", priority)
+        let (message, answer) = try await options.cluster.client().ask(
             .post, "/api/topics/\(try pathStep(topic, "topic"))",
-            body: JSONWriter.bytes(of: JSONValue.object(fields)), limit: .seconds(30), as: PublishedDocument.self)
-        if json { return say(json: answer.body) }
-        guard let id = message.id else { return say("nobody has subscribed to \(topic)") }
-        say("\(id)  \(message.tasks.count == 1 ? "1 task" : "\(message.tasks.count) tasks")")
+            body: fields.bytes, limit: .seconds(30), as: PublishedDocument.self)
+        if options.json { return say(json: answer.body) }
+        guard let id = message.id else { return say("No subscription matches \(topic), so no task was created.") }
+        say("\(id)  \(counted(message.tasks.count, "task"))")
         for task in message.tasks { say("  \(task.id)  \(task.subscription)") }
-    }
-
-    private static func value(_ text: String) throws -> JSONValue {
-        do {
-            return try JSONDecoder().decode(JSONValue.self, from: Data(text.utf8))
-        } catch {
-            throw CommandFailure(
-                "the payload is not JSON: `\(clipped(text, 100))`; a text needs its own quotes: '\"text\"'")
-        }
     }
 }
 
 struct Subscriptions: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Shows who gets the messages of which topics, and changes it.",
-        subcommands: [ListSubscriptions.self, SetSubscription.self, RemoveSubscription.self],
-        defaultSubcommand: ListSubscriptions.self)
+        abstract: "Manage subscriptions to topics.",
+        discussion: "A subscription submits a task for every message that is published to a matching topic.",
+        subcommands: [ListSubscriptions.self, GetSubscription.self, SetSubscription.self, RemoveSubscription.self],
+        defaultSubcommand: ListSubscriptions.self, aliases: ["subscription"])
+
+    static func path(of name: String) throws -> String { "/api/subscriptions/\(try pathStep(name, "subscription"))" }
 }
 
 extension Subscriptions {
     struct ListSubscriptions: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(commandName: "list", abstract: "Shows all subscriptions.")
+        static let configuration = CommandConfiguration(commandName: "list", abstract: "List subscriptions.")
 
-        @Flag(help: "Prints the answer of `GET /api/subscriptions` as it is.")
-        var json = false
-
-        @OptionGroup var client: ClientOptions
+        @OptionGroup var options: ChangeOptions
 
         func run() async throws {
-            let (document, answer) = try await client.client().ask(
+            let (document, answer) = try await options.cluster.client().ask(
                 .get, "/api/subscriptions", as: SubscriptionsDocument.self)
-            if json { return say(json: answer.body) }
-            guard !document.subscriptions.isEmpty else { return say("there are no subscriptions") }
+            if options.json { return say(json: answer.body) }
+            guard !document.subscriptions.isEmpty else { return say("No subscriptions found.") }
             var table = Table(columns: [.init(title: "subscription"), .init(title: "topic"), .init(title: "task")])
             for subscription in document.subscriptions {
                 table.rows.append([
                     Table.Cell(clipped(subscription.name, 30)), Table.Cell(clipped(subscription.topic, 40)),
-                    Table.Cell(clipped(subscription.task.text, 60)),
+                    Table.Cell(clipped(subscription.task.oneLine, 60)),
                 ])
             }
             say(table.lines(width: Terminal.output.columns ?? 120, terminal: .output))
         }
     }
 
-    struct SetSubscription: AsyncParsableCommand {
-        static let configuration = CommandConfiguration(
-            commandName: "set", abstract: "Subscribes to topics, or changes a subscription.",
-            discussion: """
-                Example: apus subscriptions set receipts 'orders.*.paid' email '{"to": "{{payload.email}}", "subject": "Thank you"}'
-                """)
+    struct GetSubscription: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(commandName: "get", abstract: "Show a subscription.")
 
-        @Argument(help: "The name of the subscription.")
+        @Argument(help: "The subscription name.")
         var name: String
 
-        @Argument(help: "Which topics: * stands for one word, # for any number.")
+        @OptionGroup var options: ChangeOptions
+
+        func run() async throws {
+            let (document, answer) = try await options.cluster.client().ask(
+                .get, try Subscriptions.path(of: name), as: SubscriptionDocument.self)
+            options.say(
+                answer,
+                lines: fieldLines([
+                    ("name", document.name), ("topic", document.topic), ("task", document.task.oneLine),
+                ]))
+        }
+    }
+
+    struct SetSubscription: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "set", abstract: "Create or replace a subscription.",
+            usage: "apus subscriptions set <name> <topic> <type> [<json>] [<options>]",
+            discussion: """
+                Example:
+                  apus subscriptions set receipts 'orders.*.paid' email '{"to": "{{payload.email}}", "subject": "Thank you"}'
+                """, aliases: ["create"])
+
+        @Argument(help: "The subscription name.")
+        var name: String
+
+        @Argument(help: "The topic pattern: * matches one word, and # matches any number of words.")
         var topic: String
 
-        @Argument(help: "Which handler is to run for each message.")
+        @Argument(help: "The task type to submit for each message.")
         var type: String
 
         @Argument(
-            help: ArgumentHelp(
-                "Its payload, with members of the message as {{payload.order.id}}. (default: the message)",
-                valueName: "json"))
+            help: .json(
+                "The task's payload, in which {{payload.NAME}} inserts a field of the message", default: "the message"))
         var payload: String?
 
-        @OptionGroup var options: TaskOptions
+        @OptionGroup(title: "Task options") var options: TaskOptions
 
-        @Option(help: "Seconds after the message until it may start.")
+        @Option(help: .duration("Start each task this long after its message."), transform: OptionValue.seconds)
         var delay: Double?
 
         @OptionGroup var change: ChangeOptions
 
         func run() async throws {
             var task = try options.task(type, payload: payload)
-            task.delay = delay
-            let spec = try JSONDecoder().decode(JSONValue.self, from: Data(JSONWriter.bytes(of: task)))
-            let body = JSONValue.object(["topic": .string(topic), "task": spec])
+            task.add("delay", delay)
+            var body = JSONFields("topic", topic)
+            body.add("task", task)
             let (document, answer) = try await change.cluster.client().ask(
-                .put, "/api/subscriptions/\(try pathStep(name, "subscription"))", body: JSONWriter.bytes(of: body),
-                limit: .seconds(12), as: SubscriptionDocument.self)
-            change.say(
-                answer, "\(document.name): \(answer.status == 201 ? "subscribed to" : "is for") \(document.topic)")
+                .put, try Subscriptions.path(of: name), body: body.bytes, limit: .seconds(12),
+                as: SubscriptionDocument.self)
+            let action = answer.status == 201 ? "created" : "updated"
+            change.say(answer, "Subscription \(document.name) \(action) for topic \(document.topic).")
         }
     }
 
     struct RemoveSubscription: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "remove", abstract: "Ends a subscription. The tasks of messages before go on.")
+            commandName: "delete", abstract: "Delete a subscription.", discussion: "Existing tasks are not affected.",
+            aliases: ["remove"])
 
-        @Argument(help: "The name of the subscription.")
+        @Argument(help: "The subscription name.")
         var name: String
 
         @OptionGroup var change: ChangeOptions
 
         func run() async throws {
-            let node = try await change.cluster.client().living()
-            let answer = try await ClusterClient.send(
-                .delete, "/api/subscriptions/\(try pathStep(name, "subscription"))", to: node, limit: .seconds(12))
-            // What is no success is a problem, which is thrown.
-            if answer.status != 204 { _ = try answer.document(as: JSONValue.self) }
-            change.say(answer, "\(name) is gone")
+            let answer = try await change.cluster.client().delete(try Subscriptions.path(of: name))
+            change.say(answer, "Subscription \(name) deleted.")
         }
     }
+}
+
+extension RawJSON {
+    /// The JSON without line breaks and indentation. In valid JSON those can only be whitespace between values.
+    var oneLine: String { text.split { $0 == "\n" || $0 == "\r\n" }.map { $0.trimmed }.joined(separator: " ") }
 }
 
 /// A name as a part of a path.
 func pathStep(_ name: String, _ what: String) throws -> String {
     // These would ask for something else.
-    guard !["", ".", ".."].contains(name) else { throw ValidationError("\"\(name)\" is not the name of a \(what).") }
+    guard !["", ".", ".."].contains(name) else { throw ValidationError("`\(name)` is not a valid \(what) name") }
     return name.urlEscaped
 }

@@ -6,34 +6,57 @@ import HTTPTypes
 
 struct Backup: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Writes settings, keys, tasks and workflows of a living cluster to a file.",
-        discussion: "The file has all payloads and results, and no tokens. `restore` takes it into any cluster.")
+        abstract: "Back up a running cluster to a file.",
+        discussion: """
+            The backup contains settings, idempotency keys, workflows, and tasks with their payloads and results. It does not \
+            contain API tokens. Use `apus restore` to import it into any cluster.
+            """)
 
     @Argument(
-        help: "Only its owner can read it, and it gets this name when it is whole. (default: the standard output)")
+        help:
+            "The file to write. It appears only once the backup is complete, and only its owner can read it. (default: standard output)"
+    )
     var file: String?
 
-    @Flag(help: "Only the settings, for `apply`.")
+    @Flag(help: "Back up only the settings, for use with `apus apply`.")
     var onlySettings = false
 
-    @Option(
-        help: "At most so many lines per second, to leave the processors to the cluster's work. (default: no limit)")
+    @Option(help: "The maximum number of lines per second, to limit the load on the cluster. (default: no limit)")
     var rate: Int?
 
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func validate() throws {
-        guard rate.map({ $0 > 0 }) ?? true else { throw ValidationError("--rate must be 1 or more") }
+        guard rate.map({ $0 > 0 }) ?? true else { throw ValidationError("--rate must be at least 1") }
     }
 
     func run() async throws {
-        var nodes = PatientClient(try client.client())
-        let end = try await BackupDestination.write(to: file ?? "-") { try await copy(from: &nodes, to: $0) }
+        var nodes = PatientClient(try options.cluster.client())
+        var usesStandardOutput = false
+        let end = try await BackupDestination.write(to: file ?? "-") { output in
+            usesStandardOutput = output.fileDescriptor == STDOUT_FILENO
+            return try await copy(from: &nodes, to: output)
+        }
+        let (tasks, workflows, keys, settings) = (end.tasks ?? 0, end.workflows ?? 0, end.keys ?? 0, end.settings ?? 0)
         let missing = end.missingResults ?? 0
-        sayToStandardError(
-            "backed up \(end.tasks ?? 0) tasks, \(end.workflows ?? 0) workflows, \(end.keys ?? 0) keys and "
-                + "\(end.settings ?? 0) settings"
-                + (missing > 0 ? "; \(missing) large results are lost, or too large for a line" : ""))
+        guard options.json else {
+            sayToStandardError(
+                "Backed up \(backupCounts(tasks: tasks, workflows: workflows, keys: keys, settings: settings)).")
+            if missing > 0 {
+                sayWarning("the backup omits \(counted(missing, "large result")) (lost, or too large to export)")
+            }
+            return
+        }
+        let counts = [
+            "tasks": tasks, "workflows": workflows, "keys": keys, "settings": settings, "missing_results": missing,
+        ]
+        let summary = JSONWriter.bytes(of: counts)
+        // The summary must not end up inside the backup.
+        if usesStandardOutput {
+            sayToStandardError(String(decoding: summary, as: UTF8.self))
+        } else {
+            say(json: summary)
+        }
     }
 
     private func copy(from nodes: inout PatientClient, to output: FileHandle) async throws -> BackupFile.LastLine {
@@ -42,18 +65,24 @@ struct Backup: AsyncParsableCommand {
             let began = ContinuousClock.now
             let page = try await nodes.ask(.get, path).body
             guard let last = BackupFile.LastLine(of: page[...]), last.after != nil || last.kind == "end" else {
-                throw CommandFailure("the answer to \(path.prefix { $0 != "?" }) is no page of a backup")
+                throw CommandFailure(
+                    "the response from /api/export is not part of a backup; check that the URL points to an Apus node")
             }
             do {
                 try output.write(contentsOf: page)
             } catch {
-                throw CommandFailure("the backup cannot be written: \(error.localizedDescription)")
+                throw CommandFailure("cannot write the backup: \(error.localizedDescription)")
             }
             guard let after = last.after else { return last }
             path = "/api/export?after=\(after)"
             if let rate { try await Task.sleep(until: began + .seconds(BackupText.lineCount(of: page)) / rate) }
         }
     }
+}
+
+/// `3 tasks, 1 workflow, 0 keys and 2 settings`
+func backupCounts(tasks: Int, workflows: Int, keys: Int, settings: Int) -> String {
+    "\(counted(tasks, "task")), \(counted(workflows, "workflow")), \(counted(keys, "key")) and \(counted(settings, "setting"))"
 }
 
 /// Sends requests that may be repeated, to one node after the other, until the cluster has got over a takeover.

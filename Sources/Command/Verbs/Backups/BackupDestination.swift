@@ -31,7 +31,8 @@ enum BackupDestination {
             guard descriptor >= 0 else { throw failure(path) }
             defer { close(descriptor) }
             return try await body(FileHandle(fileDescriptor: descriptor, closeOnDealloc: false))
-        default: throw CommandFailure("\(path) is a directory, a socket or a block device: name a file for the backup")
+        default:
+            throw CommandFailure("\(path) is a directory, a socket or a block device; specify a file for the backup")
         }
     }
 
@@ -50,7 +51,9 @@ enum BackupDestination {
         do throws(SystemError) {
             try DurableFile.syncDirectory(of: target)
         } catch {
-            sayToStandardError("\(path) is written, but a loss of power may still take it: \(error)")
+            sayWarning(
+                "\(path) was written, but could be lost in a power failure because its directory was not synced: \(error)"
+            )
         }
         return value
     }
@@ -80,6 +83,6 @@ enum BackupDestination {
     }
 
     private static func failure(_ path: String) -> CommandFailure {
-        CommandFailure("\(path) cannot be written: \(String(cString: strerror(errno)))")
+        CommandFailure("cannot write \(path): \(String(cString: strerror(errno)))")
     }
 }

@@ -30,7 +30,7 @@ struct BackupFile {
         let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
         var status = stat()
         guard descriptor >= 0, fstat(descriptor, &status) == 0 else {
-            throw CommandFailure("\(path) cannot be read: \(String(cString: strerror(errno)))")
+            throw CommandFailure("cannot read \(path): \(String(cString: strerror(errno)))")
         }
         let input = FileHandle(fileDescriptor: descriptor, closeOnDealloc: path != "-")
         let contents: Data
@@ -41,10 +41,12 @@ struct BackupFile {
                 ? try input.readToEnd() ?? Data()
                 : try Data(contentsOf: URL(fileURLWithPath: path), options: .alwaysMapped)
         } catch {
-            throw CommandFailure("\(path) cannot be read: \(error.localizedDescription)")
+            throw CommandFailure("cannot read \(path): \(error.localizedDescription)")
         }
         guard !contents.starts(with: [0x1F, 0x8B]) else {
-            throw CommandFailure("\(self.path) is compressed with gzip: decompress it first, or pipe `zcat` into -")
+            throw CommandFailure(
+                "\(self.path) is compressed with gzip; decompress it first, or pipe it through `zcat` and pass - as the file"
+            )
         }
         let text = TextFile.utf8(contents)
         bytes = text[..<(text.lastIndex { $0 > 0x20 }.map { $0 + 1 } ?? text.startIndex)]
@@ -84,7 +86,7 @@ struct BackupFile {
     /// - Returns: the last line.
     @discardableResult func requireWhole() throws(CommandFailure) -> LastLine {
         func failure(_ reason: String) -> CommandFailure {
-            CommandFailure("\(path) \(reason). Nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
+            CommandFailure("\(path) \(reason); nothing was changed" + (syntaxError.map { "\n\($0)" } ?? ""))
         }
         var checksum = BackupChecksum()
         var last: [UInt8] = []
@@ -93,11 +95,11 @@ struct BackupFile {
             last = part
         }
         guard let end = LastLine(of: last[...]), end.kind == "end" else {
-            throw failure("lacks the last line of a backup: it was cut off, or is none")
+            throw failure("is truncated or is not an Apus backup")
         }
         checksum.update(last[..<LastLine.start(in: last[...])])
         guard checksum.value == end.crc32 else {
-            throw failure("has another checksum than its last line says: it is damaged, or was edited")
+            throw failure("is damaged or was edited (checksum mismatch)")
         }
         return end
     }

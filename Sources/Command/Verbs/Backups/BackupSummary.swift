@@ -17,7 +17,7 @@ struct BackupSummary: Encodable {
     init(verifying file: BackupFile, with decoder: (some BackupDecoder).Type) throws(CommandFailure) {
         let end = try file.requireWhole()
         guard let first = file.firstLine, first.kind == "backup" else {
-            throw CommandFailure("\(file.path) lacks the first line of a backup")
+            throw CommandFailure("\(file.path) is not an Apus backup: its header line is missing")
         }
         var (contents, line) = (BackupContents(), 1)
         for part in file.parts {
@@ -38,16 +38,18 @@ struct BackupSummary: Encodable {
     func lines(terminal: Terminal) -> [String] {
         let tasks = contents.tasks.values.flatMap(\.values).reduce(0, +)
         var lines = [
-            "valid backup of cluster \(cluster ?? "?"), started at \(startedAt ?? "?"); nothing was changed",
-            "\(tasks) tasks, \(contents.workflows) workflows, \(contents.keys) keys and "
-                + "\(contents.settings.values.joined().count) settings",
+            "Valid backup of cluster \(cluster ?? "?"), started at \(startedAt ?? "?"). Nothing was changed.",
+            "It contains "
+                + backupCounts(
+                    tasks: tasks, workflows: contents.workflows, keys: contents.keys,
+                    settings: contents.settings.values.joined().count) + ".",
         ]
-        if missingResults > 0 { lines.append("\(missingResults) large results are missing from it") }
+        if missingResults > 0 { lines.append("It omits \(counted(missingResults, "large result")).") }
         lines += contents.settings.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value.joined(separator: ", "))" }
         guard tasks > 0 else { return lines }
         let statuses = Set(contents.tasks.values.flatMap(\.keys)).sorted()
         let table = Table(
-            columns: [.init(title: "queue")] + statuses.map { .init(title: $0, isRightAligned: true) },
+            columns: [.init(title: "queue")] + statuses.map { .init(title: statusText($0), isRightAligned: true) },
             rows: contents.tasks.sorted { $0.key < $1.key }.map { queue, counts in
                 [Table.Cell(queue)] + statuses.map { Table.Cell(String(counts[$0] ?? 0)) }
             })

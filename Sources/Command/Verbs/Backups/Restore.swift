@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusService
 import ArgumentParser
 import Foundation
@@ -6,71 +7,80 @@ import HTTPTypes
 struct Restore<LineDecoder: BackupDecoder>: AsyncParsableCommand {
     static var configuration: CommandConfiguration {
         CommandConfiguration(
-            commandName: "restore", abstract: "Takes a backup into a cluster: this one again, or another one.",
-            discussion:
-                "Known tasks are passed over, so it may be repeated. A task that ended after its line was written runs again."
+            commandName: "restore", abstract: "Import a backup into a cluster.",
+            discussion: """
+                Tasks that the cluster already has are skipped, so it is safe to repeat a restore. A task that finished after it \
+                was backed up runs again.
+                """
         )
     }
 
-    @Argument(help: "As `backup` wrote it; - is the standard input.")
+    @Argument(help: "A file from `apus backup`, or - for standard input.")
     var file: String
 
-    @Flag(help: "Pauses the queues of the file first, so that nothing of it starts.")
+    @Flag(help: "Pause the backup's queues first, so that no restored task starts.")
     var paused = false
 
-    @Flag(help: "Leaves the settings as they are. Else those of the file replace those of the same names.")
+    @Flag(help: "Keep the cluster's current settings instead of overwriting them with those in the backup.")
     var keepSettings = false
 
-    @Flag(help: "Also takes in tasks of this very cluster that it has forgotten long ago.")
+    @Flag(help: "Also import tasks that this cluster has already finished and evicted. They may run again.")
     var foreign = false
 
-    @Flag(help: "Verifies the file and prints what it holds. It needs no cluster and changes nothing.")
+    @Flag(help: "Verify the file and print a summary of its contents, without connecting to a cluster.")
     var dryRun = false
 
-    @Flag(help: "Prints the sum of the answers of `POST /api/import`.")
-    var json = false
-
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func run() async throws {
         let backup = try BackupFile(file)
-        if backup.hasCRLF { complain("note: \(backup.path) has CRLF line endings, which are read as LF") }
+        if backup.hasCRLF { sayNote("\(backup.path) has CRLF line endings, which are read as LF") }
         if dryRun {
             let summary = try BackupSummary(verifying: backup, with: LineDecoder.self)
-            return json ? try sayAsJSON(summary) : say(summary.lines(terminal: .output))
+            return options.json ? try sayAsJSON(summary) : say(summary.lines(terminal: .output))
         }
         try backup.requireWhole()
         let flags = [("paused", paused), ("keep_settings", keepSettings), ("foreign", foreign)]
-        let report = try await send(backup.parts, of: backup, flags.filter(\.1).map { "\($0.0)=true" }, to: client)
-        guard !json else { return try sayAsJSON(report) }
-        say(
-            "restored \(report.tasks) tasks, \(report.workflows) workflows, \(report.keys) keys and \(report.settings) "
-                + "settings; \(report.known) tasks and workflows were known")
-        say(report.settingLines)
-        if let queues = report.stillPaused, !queues.isEmpty {
+        let report = try await send(
+            backup.parts, of: backup, flags.filter(\.1).map { "\($0.0)=true" }, to: options.cluster)
+        guard !options.json else { return try sayAsJSON(report) }
+        let counts = backupCounts(
+            tasks: report.tasks, workflows: report.workflows, keys: report.keys, settings: report.settings)
+        say("Restored \(counts).")
+        if report.known > 0 {
             say(
-                "still paused, unlike in the backup: \(queues.joined(separator: ", ")); `\(calledAs) queues resume Q` resumes one"
+                "Skipped \(counted(report.known, "task or workflow", plural: "tasks and workflows")) that the cluster already knows."
             )
         }
-        if report.tasks > 0 { say("a task that ended after its line was written runs again") }
+        say(report.settingLines)
+        let resume = "Resume a queue with `\(calledAs) queues resume NAME`."
+        if let queues = report.stillPaused, !queues.isEmpty {
+            say(
+                "Queues that stay paused, although they are active in the backup: \(queues.joined(separator: ", ")). \(resume)"
+            )
+        }
+        if report.tasks > 0 { say("Tasks that finished after they were backed up will run again.") }
         if report.failed > 0 {
-            say("\(report.failed) open tasks must not run, and are dead letters: `\(calledAs) dlq` tells why")
+            say(
+                "Marked \(counted(report.failed, "unfinished task")) as failed, because running again would not be safe. "
+                    + "See `\(calledAs) dlq` for the reasons.")
         }
-        if !report.paused.isEmpty {
-            say("paused: \(report.paused.joined(separator: ", ")); `\(calledAs) queues resume Q` lets one go on")
-        }
+        if !report.paused.isEmpty { say("Paused queues: \(report.paused.joined(separator: ", ")). \(resume)") }
     }
 }
 
 struct Apply: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Sets the queues, task types, subscriptions, schedules and apps that a backup has.",
-        discussion: "Others stay, and no task is taken in. Lines may be left out of the file, or come from several.")
+        abstract: "Apply the settings from a backup file.",
+        discussion: """
+            This sets the queues, task types, subscriptions, schedules and apps in the file. It leaves other settings unchanged \
+            and imports no tasks. You can remove lines from the file, or combine lines from several backups.
+            """)
 
-    @Argument(help: "As `backup` wrote it, best with --only-settings; - is the standard input.")
+    @Argument(help: "A file from `apus backup`, usually made with --only-settings, or - for standard input.")
     var file: String
 
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func run() async throws {
         let backup = try BackupFile(file)
@@ -80,16 +90,24 @@ struct Apply: AsyncParsableCommand {
             BackupText.blanking(["key", "task", "workflow", "workflow_end", "more", "end"], in: $0).bytes
         }
         while body.last == 0x0A { body.removeLast() }
-        var report = try await send([body], of: backup, [], to: client)
+        var report = try await send([body], of: backup, [], to: options.cluster)
         // An import never resumes a queue, but `apply` is meant to set everything that the file has.
-        var nodes = PatientClient(try client.client())
+        var nodes = PatientClient(try options.cluster.client())
         let resumed = report.stillPaused ?? []
         for queue in resumed {
             _ = try await nodes.ask(.patch, "/api/queues/\(queue)", body: Array(#"{"paused":false}"#.utf8))
             if report.changed?.contains("queue \(queue)") != true { report.settings += 1 }
         }
-        say("\(BackupText.blanking(["backup"], in: body).count) settings, \(report.settings) changed")
-        if !resumed.isEmpty { say("resumed: \(resumed.joined(separator: ", "))") }
+        let total = BackupText.blanking(["backup"], in: body).count
+        guard !options.json else {
+            var summary = JSONFields("settings", total)
+            summary.add("changed", report.settings)
+            summary.add("resumed", resumed)
+            summary.add("backup_schedules", report.backupSchedules ?? [])
+            return say(json: summary.bytes)
+        }
+        say("Applied \(counted(total, "setting")); \(report.settings) changed.")
+        if !resumed.isEmpty { say("Resumed queues: \(resumed.joined(separator: ", ")).") }
         say(report.scheduleWarning)
     }
 }
@@ -97,13 +115,14 @@ struct Apply: AsyncParsableCommand {
 extension RestoreReport {
     fileprivate var settingLines: [String] {
         let changed = changed ?? []
-        return (changed.isEmpty ? [] : ["changed: " + clipped(changed.joined(separator: ", "), 2000)]) + scheduleWarning
+        return (changed.isEmpty ? [] : ["Changed settings: " + clipped(changed.joined(separator: ", "), 2000)])
+            + scheduleWarning
     }
 
     fileprivate var scheduleWarning: [String] {
         (backupSchedules ?? []).map {
-            "the schedule \($0) writes backups to the same destination as in the original cluster: "
-                + "if this cluster is a copy, run `\(calledAs) schedule pause \($0)`"
+            "Schedule \($0) writes backups to the same destination as the original cluster. "
+                + "If this cluster is a copy, run `\(calledAs) schedules pause \($0)`."
         }
     }
 }
@@ -126,7 +145,8 @@ private func send(
         } catch var failure as CommandFailure {
             failure.message = "\(file.path): \(failure.message)"
             if report.tasks > 0 || report.settings > 0 {
-                failure.message += "\n\(report.tasks) tasks were restored before that: the same command goes on"
+                failure.message +=
+                    "\nRestored \(counted(report.tasks, "task")) before the error. Run the same command again to continue."
             }
             throw failure
         }

@@ -5,67 +5,84 @@ import Foundation
 
 struct SignalVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "signal", abstract: "Gives a signal its value, for tasks that wait for it now or within a week.",
-        discussion: "Exit code: 1 if it had a value before, which stays.")
+        commandName: "signal", abstract: "Send a signal to the tasks that wait for it.",
+        discussion: """
+            The signal is kept for a week, so it also reaches tasks that start waiting later. Only the first value counts: the \
+            exit code is 1 if the signal was already sent.
+            """)
 
-    @Argument(help: "The signal's name: order-7-paid.")
+    @Argument(help: "The signal name, such as order-7-paid.")
     var name: String
 
-    @Argument(help: ArgumentHelp("Any JSON value. (default: null)", valueName: "json"))
+    @Argument(help: .json("The value"))
     var value: String?
 
     @OptionGroup var options: ChangeOptions
 
     func run() async throws {
         guard !["", ".", ".."].contains(name) else {
-            throw CommandFailure("`\(name)` is no name of a signal: expected one such as order-7-paid")
+            throw CommandFailure("`\(name)` is not a valid signal name; expected a name such as order-7-paid")
         }
-        try await options.answer("/api/signals/\(name.urlEscaped)", try givenJSON(value ?? "null", as: "the value")) {
-            $0.recorded ? "\(name) has its value" : "\(name) had a value before, which stays"
+        let body = try givenJSON(value ?? "null", as: "the value").bytes
+        try await options.answer("/api/signals/\(name.urlEscaped)", body) {
+            $0.recorded ? "Signal \(name) sent." : "Signal \(name) was already sent; the new value was ignored."
         }
     }
 }
 
 struct CompleteVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "complete", abstract: "Completes a task of the type apus.wait.",
-        discussion: "Exit code: 1 if it had ended before.")
+        commandName: "approve", abstract: "Complete a task that is waiting for approval.",
+        discussion: """
+            Only apus.wait tasks can be approved; `apus list --awaiting-approval` lists them. The exit code is 1 if the task has \
+            already finished.
+            """, aliases: ["complete"])
 
-    @Argument(help: "The task's id.")
+    @Argument(help: .taskID)
     var id: String
 
-    @Argument(help: ArgumentHelp("Its result: any JSON value. (default: null)", valueName: "json"))
+    @Argument(help: .json("The task's result"))
     var result: String?
 
     @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        let body = jsonObject([("result", try givenJSON(result ?? "null", as: "the result"))])
-        try await options.answer("/api/tasks/\(try taskID(id))/complete", body) { $0.sentence }
+        let body = JSONFields("result", try givenJSON(result ?? "null", as: "the result")).bytes
+        let id = try await options.cluster.client().resolveTask(id)
+        try await options.answer("/api/tasks/\(id)/complete", body) { $0.sentence(after: "approved") }
     }
 }
 
 struct FailVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "fail", abstract: "Fails a task of the type apus.wait.",
-        discussion: "Exit code: 1 if it had ended before.")
+        commandName: "reject", abstract: "Fail a task that is waiting for approval.",
+        discussion: """
+            Only apus.wait tasks can be rejected; `apus list --awaiting-approval` lists them. The exit code is 1 if the task has \
+            already finished.
+            """, aliases: ["fail"])
 
-    @Argument(help: "The task's id.")
+    @Argument(help: .taskID)
     var id: String
 
-    @Argument(help: "Why, for people.")
+    @Argument(help: "The reason, which becomes the task's error message.")
     var message: String?
 
     @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        let body = jsonObject(message.map { [("message", JSONWriter.bytes(of: $0))] } ?? [])
-        try await options.answer("/api/tasks/\(try taskID(id))/fail", body) { $0.sentence }
+        let id = try await options.cluster.client().resolveTask(id)
+        try await options.answer("/api/tasks/\(id)/fail", JSONFields("message", message).bytes) {
+            $0.sentence(after: "rejected")
+        }
     }
 }
 
 extension AnswerDocument {
-    fileprivate var sentence: String { recorded ? "\(id) is \(status)" : "\(id) was \(status) before, and stays so" }
+    fileprivate func sentence(after action: String) -> String {
+        recorded
+            ? "Task \(id) \(action); its status is now \(status)."
+            : "Task \(id) has already finished (\(status)); nothing was changed."
+    }
 }
 
 extension ChangeOptions {

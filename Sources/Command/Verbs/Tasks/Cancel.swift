@@ -6,73 +6,69 @@ import Foundation
 
 struct Cancel: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Cancels a task, or all that fit: what waits will not run, and what runs is asked to stop.")
+        abstract: "Cancel a task, or all tasks that match a filter.",
+        discussion: "A waiting task will not run. A running task is asked to stop, and may still complete.")
 
-    @Argument(help: "The task's id.")
+    @Argument(help: .taskID)
     var id: String?
 
-    @OptionGroup var filter: TaskFilter
+    @OptionGroup(title: "Filters") var filter: TaskFilter
 
-    @Flag(help: "All open tasks, of whatever queue and type.")
+    @Flag(help: "Cancel all unfinished tasks.")
     var all = false
 
-    @Flag(help: "Only tells how many there are.")
+    @Flag(help: "Count the matching tasks without cancelling them.")
     var dryRun = false
 
-    @Flag(help: "Prints the answer of `DELETE /api/tasks/ID`, or of `DELETE /api/tasks`, as it is.")
-    var json = false
-
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func validate() throws {
-        let isFiltered = !filter.query.isEmpty
-        guard [id != nil, isFiltered, all].count(where: \.self) == 1 else {
-            throw ValidationError(
-                "Say which: an id, a filter (--status, --queue, --type, --schedule, --metadata), or --all.")
+        guard [id != nil, !filter.isEmpty, all].count(where: \.self) == 1 else {
+            throw ValidationError("specify exactly one of a task ID, a filter (such as --queue or --type), or --all")
         }
-        if dryRun, id != nil { throw ValidationError("--dry-run is for a filter, or --all.") }
+        if dryRun, id != nil { throw ValidationError("--dry-run requires a filter or --all, not a task ID") }
     }
 
     func run() async throws {
-        guard let id else { return try await cancelAll() }
-        let task = try taskID(id)
-        let (document, answer) = try await client.client().ask(.delete, "/api/tasks/\(task)", as: TaskDocument.self)
-        if json { return say(json: answer.body) }
-        if document.status == "cancelled" {
-            say("\(task) is cancelled: it will not run")
-        } else {
-            say("\(task) is \(document.status)\(document.worker.map { " at \($0)" } ?? ""); it was asked to stop")
-        }
+        let client = try options.cluster.client()
+        guard let id else { return try await cancelAll(client) }
+        let task = try await client.resolveTask(id)
+        let (document, answer) = try await client.ask(.delete, "/api/tasks/\(task)", as: TaskDocument.self)
+        let worker = document.worker.map { " on \($0)" } ?? ""
+        options.say(
+            answer,
+            document.status == "cancelled"
+                ? "Task \(task) cancelled."
+                : "Task \(task) is \(statusText(document.status))\(worker) and was asked to stop.")
     }
 
-    /// A node goes through a part of many tasks at a time: nobody at a terminal has to ask for the rest.
-    private func cancelAll() async throws {
-        let client = try client.client()
-        var parts = URLComponents()
-        parts.path = "/api/tasks"
-        let choice = all ? [URLQueryItem(name: "all", value: "true")] : filter.query
-        let trial = dryRun ? [URLQueryItem(name: "dry_run", value: "true")] : []
+    /// A node examines a limited number of tasks per request, so this follows the cursor to the end.
+    private func cancelAll(_ client: ClusterClient) async throws {
+        let choice = all ? [URLQueryItem(name: "all", value: "true")] : try await filter.resolvedQuery(client)
         var sum: CancelledDocument?
         var cursor: TaskID?
         repeat {
-            parts.queryItems =
-                choice + trial + (cursor.map { [URLQueryItem(name: "cursor", value: $0.description)] } ?? [])
+            let query = choice + queryItems([("dry_run", dryRun ? "true" : nil), ("cursor", cursor?.description)])
             let part = try await client.ask(
-                .delete, parts.target, limit: .seconds(20), as: CancelledDocument.self
-            ).0
+                .delete, requestTarget("/api/tasks", query), limit: .seconds(20), as: CancelledDocument.self
+            ).document
             sum = sum?.adding(part) ?? part
             cursor = part.nextCursor
         } while cursor != nil
         guard let sum else { return }
-        if json { return say(json: JSONWriter.bytes(of: sum)) }
-        let count = "\(sum.cancelled) \(sum.cancelled == 1 ? "task" : "tasks")"
-        say(dryRun ? "\(count) would be cancelled" : "\(count) cancelled")
-        if sum.stopping > 0 { say("\(sum.stopping) that run \(dryRun ? "would be" : "were") asked to stop") }
-        guard sum.missing.isEmpty else {
-            say(
-                "some may have been left out: try again. These did not answer in time, or their tasks changed owners: "
-                    + sum.missing.joined(separator: ", "))
-            throw ExitCode(1)
-        }
+        if options.json { return say(json: JSONWriter.bytes(of: sum)) }
+        let (waiting, running) = (counted(sum.cancelled, "task"), counted(sum.stopping, "running task"))
+        say(dryRun ? "Would cancel \(waiting)." : "Cancelled \(waiting).")
+        if sum.stopping > 0 { say(dryRun ? "Would ask \(running) to stop." : "Asked \(running) to stop.") }
+        guard sum.missing.isEmpty else { throw CommandFailure(partialOn: sum.missing) }
+    }
+}
+
+extension CommandFailure {
+    /// The error for a bulk action that did not cover every node.
+    init(partialOn nodes: [String]) {
+        self.init(
+            "some tasks may have been skipped because of a timeout or failover on \(nodes.joined(separator: ", ")); "
+                + "run the command again")
     }
 }

@@ -7,21 +7,19 @@ import Foundation
 
 struct Events: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Shows what has happened to a task: every transition, with its time and node.")
+        abstract: "Show a task's history of state changes.")
 
-    @Argument(help: "The task's id.")
+    @Argument(help: .taskID)
     var id: String
 
-    @Flag(help: "Prints the answer of `GET /api/tasks/ID/events` as it is.")
-    var json = false
-
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        let id = try taskID(id)
-        let (history, answer) = try await client.client().ask(
+        let client = try options.cluster.client()
+        let id = try await client.resolveTask(id)
+        let (history, answer) = try await client.ask(
             .get, "/api/tasks/\(id)/events", as: EventsDocument.self)
-        if json { return say(json: answer.body) }
+        if options.json { return say(json: answer.body) }
         say(EventsText(history: history).lines(terminal: .output))
     }
 }
@@ -59,7 +57,11 @@ struct EventsText {
                     }
             }
         }
-        if history.cut > 0 { lines.append("\(history.cut) earlier attempts or changes are not kept any more") }
+        if history.cut > 0 {
+            lines.append(
+                "The history no longer includes \(counted(history.cut, "earlier attempt or change", plural: "earlier attempts or changes"))."
+            )
+        }
         return lines
     }
 
@@ -73,7 +75,7 @@ struct EventsText {
             return error.type + (read.cause.isEmpty ? "" : ": \(read.cause)") + ", at \(place.text)"
         }
         if let priority = event.priority { return "priority \(priority)" }
-        if event.counts == true { return "counts towards poison" }
+        if event.counts == true { return "counts toward the poison task limit" }
         return ""
     }
 }

@@ -4,48 +4,64 @@ import ArgumentParser
 import Foundation
 
 struct Get: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Shows a task, from whatever node owns it.")
+    static let configuration = CommandConfiguration(abstract: "Show a task and its result.")
 
-    @Argument(help: "The task's id.")
+    @Argument(help: .taskID)
     var id: String
 
-    @Flag(help: "Waits until it has ended.")
+    @Flag(help: "Wait until the task finishes.")
     var wait = false
 
-    @Option(help: "The state at this time: RFC 3339, such as 2030-01-31T23:59:59Z, or so long ago, such as 90s or 5m.")
-    var at: String?
+    @Flag(help: "Wait, and print only the result. Exits with 1 if the task does not complete.")
+    var result = false
 
-    @Flag(help: "Prints the answer of `GET /api/tasks/ID` as it is.")
-    var json = false
+    @Option(
+        help: .time("Show the task as it was at this time: 5m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        transform: OptionValue.pastTime)
+    var at: Timestamp?
 
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func validate() throws {
-        if wait, at != nil { throw ValidationError("--at and --wait do not go together: nothing is left to wait for.") }
-        if let at, Self.time(at, now: .now) == nil {
-            throw ValidationError(
-                "--at \(at): a date and time of RFC 3339, such as 2030-01-31T23:59:59Z, or so long ago, such as 90s.")
-        }
-    }
-
-    static func time(_ text: String, now: Date) -> Timestamp? {
-        if let time = Timestamp(rfc3339: text) { return time }
-        guard let age = Duration(argument: text), age >= .zero else { return nil }
-        return Timestamp(milliseconds: Int64(now.timeIntervalSince1970 * 1000) - age.milliseconds)
+        if wait || result, at != nil { throw ValidationError("--at cannot be combined with --wait or --result") }
     }
 
     func run() async throws {
-        let id = try taskID(id)
-        let client = try client.client()
-        let document: TaskDocument
-        let body: [UInt8]
+        let client = try options.cluster.client()
+        let id = try await client.resolveTask(id)
+        if result { return try await client.printResult(of: id, asTask: options.json) }
         if wait {
-            (document, body) = try await client.outcome(of: id)
-        } else {
-            let query = at.flatMap { Self.time($0, now: .now) }.map { "?at=" + $0.rfc3339 } ?? ""
-            let (task, answer) = try await client.ask(.get, "/api/tasks/\(id)" + query, as: TaskDocument.self)
-            (document, body) = (task, answer.body)
+            let (task, body) = try await client.outcome(of: id)
+            return options.show(task, body: body)
         }
-        if json { say(json: body) } else { say(TaskReport(task: document).lines(terminal: .output)) }
+        let target = requestTarget("/api/tasks/\(id)", queryItems([("at", at?.rfc3339)]))
+        let (task, answer) = try await client.ask(.get, target, as: TaskDocument.self)
+        options.show(task, body: answer.body)
+    }
+}
+
+extension ChangeOptions {
+    func show(_ task: TaskDocument, body: [UInt8]) {
+        guard !json else { return ApusCommand.say(json: body) }
+        ApusCommand.say(TaskReport(task: task).lines(terminal: .output))
+    }
+}
+
+extension ClusterClient {
+    /// Waits for a task and prints its result. Throws unless the task completes.
+    ///
+    /// - Parameter asTask: prints the whole task document instead, even if the task did not complete.
+    func printResult(of id: TaskID, asTask: Bool) async throws {
+        let (task, body) = try await outcome(of: id)
+        if asTask { say(json: body) }
+        guard task.status == "completed" else {
+            let verb = task.status == "cancelled" ? "was cancelled" : task.status
+            throw CommandFailure("task \(id) \(verb)" + (task.error.map { ": \($0.line)" } ?? ""))
+        }
+        // The API reports both a null result and an unavailable one as null, but only the former is 4 bytes long.
+        if task.result == nil, let bytes = task.resultBytes, bytes != 4 {
+            throw CommandFailure("task \(id) completed, but its result is unavailable; see `\(calledAs) get \(id)`")
+        }
+        if !asTask { say(json: task.result?.bytes ?? Array("null".utf8)) }
     }
 }

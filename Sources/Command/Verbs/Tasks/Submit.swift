@@ -5,88 +5,88 @@ import Foundation
 
 struct Submit: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Submits a task, or many of one kind.",
+        abstract: "Submit a task.", usage: "apus submit <type> [<json>] [<options>]",
         discussion: """
-            Example: apus submit sleep '{"milliseconds": 50}' --count 400 --wait
-            Exit code with --wait: 0 if every task completed, else 1.
+            Examples:
+              apus submit echo '{"hello": "world"}' --result
+              apus submit email @mail.json --delay 5m --priority high
+              apus submit sleep '{"milliseconds": 50}' --count 400 --wait
+
+            With --wait or --result, the exit code is 1 unless every task completes.
             """)
 
-    @Argument(help: "Which handler: echo, sleep, email ...")
+    @Argument(help: "The task type, such as echo, sleep or email.")
     var type: String
 
-    @Argument(help: ArgumentHelp("Any JSON value. (default: null)", valueName: "json"))
+    @Argument(help: .json("The payload"))
     var payload: String?
 
-    @OptionGroup var options: TaskOptions
+    @OptionGroup(title: "Task options") var options: TaskOptions
 
-    @Option(help: "Seconds until it may start.")
-    var delay: Double?
+    @OptionGroup(title: "Timing and dependencies") var timing: TimingOptions
 
-    @Option(
-        help: ArgumentHelp(
-            "A task with this key that has not begun takes it in. {{payload.NAME}} stands for that value.",
-            valueName: "key"))
-    var unique: String?
+    @OptionGroup(title: "Idempotency and deduplication") var deduplication: DeduplicationOptions
 
-    @Option(help: ArgumentHelp("With --unique: keep, replace or append. (default: keep)", valueName: "how"))
-    var onRepeat: String?
-
-    @Option(help: "How many of it.")
+    @Option(help: "The number of identical tasks to submit.")
     var count = 1
 
-    @Flag(help: "Waits until all of them have ended.")
+    @Flag(help: "Wait until the tasks finish. With --json, print the submission response and then the finished task.")
     var wait = false
 
-    @Flag(help: "Prints the answers as JSON, one a line.")
-    var json = false
+    @Flag(help: "Wait, and print only the task's result. With --json, print only the finished task.")
+    var result = false
 
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var output: ChangeOptions
+
+    private var json: Bool { output.json }
 
     /// Tasks of one request, when there are many.
     private static let batch = 1000
     private static let countRange = 1...1_000_000
 
+    func validate() throws {
+        if result, count != 1 { throw ValidationError("--result is for a single task; use --wait with --count") }
+    }
+
     func run() async throws {
         guard Self.countRange.contains(count) else {
             throw CommandFailure(
-                "--count \(count): expected \(Self.countRange.lowerBound) to \(Self.countRange.upperBound)")
+                "--count must be between \(Self.countRange.lowerBound) and \(Self.countRange.upperBound), got \(count)")
         }
-        let client = try client.client()
         var task = try options.task(type, payload: payload)
-        task.delay = delay
+        let client = try output.cluster.client()
+        var parents: [TaskID] = []
+        for id in timing.dependsOn { parents.append(try await client.resolveTask(id)) }
+        timing.add(to: &task, parents: parents)
+        deduplication.add(to: &task)
         if count == 1 {
-            try await submitOne(try body(of: task), client)
+            try await submitOne(task.bytes, client)
         } else {
-            try await submitMany(try body(of: task), client)
+            try await submitMany(RawJSON(task.bytes), client)
         }
     }
 
-    private func body(of task: SubmissionDocument) throws -> RawJSON {
-        let body = JSONWriter.bytes(of: task)
-        guard let unique else {
-            if onRepeat != nil { throw ValidationError("--on-repeat needs --unique KEY.") }
-            return RawJSON(body)
-        }
-        let fields = [("key", unique), ("on_repeat", onRepeat ?? "keep")].map { ($0, JSONWriter.bytes(of: $1)) }
-        let member = jsonObject([("unique", jsonObject(fields))])
-        return RawJSON(Array(body.dropLast()) + Array(",".utf8) + member.dropFirst())
-    }
-
-    private func submitOne(_ task: RawJSON, _ client: ClusterClient) async throws {
+    private func submitOne(_ task: [UInt8], _ client: ClusterClient) async throws {
         let (accepted, answer) = try await client.ask(
-            .post, "/api/tasks", body: JSONWriter.bytes(of: task), limit: .seconds(30), as: AcceptedDocument.self)
-        if json {
-            say(json: answer.body)
-        } else {
-            let holders = accepted.durability.holders.joined(separator: ", ")
-            say("\(accepted.id)  \(accepted.status) at \(accepted.node); \(accepted.durability.level): \(holders)")
-            if accepted.isTakenIn == true { say("this task was there before, and has taken the request in") }
-        }
+            .post, "/api/tasks", body: task, limit: .seconds(30), as: AcceptedDocument.self)
+        if result { return try await client.printResult(of: accepted.id, asTask: json) }
+        output.say(answer, lines: Self.lines(of: accepted))
         guard wait else { return }
         let (document, body) = try await client.outcome(of: accepted.id)
-        if json { say(json: body) } else { say(TaskReport(task: document).lines(terminal: .output)) }
+        output.show(document, body: body)
         if document.status != "completed" { throw ExitCode(1) }
     }
+
+    /// The ID comes first, because scripts read it from there.
+    private static func lines(of task: AcceptedDocument) -> [String] {
+        let replicas = task.durability.holders.filter { $0 != task.node }
+        let replication = replicas.isEmpty ? "not replicated" : "replicated to " + replicas.joined(separator: ", ")
+        let note = task.durability.level == "degraded" ? " (degraded: fewer replicas than configured)" : ""
+        return ["\(task.id)  \(statusText(task.status)) on \(task.node), \(replication)\(note)"]
+            + (task.isTakenIn == true ? ["Merged into an existing task with the same deduplication key."] : [])
+    }
+
+    private var showsProgress: Bool { !json && Terminal.output.isInteractive }
 
     private func submitMany(_ task: RawJSON, _ client: ClusterClient) async throws {
         let begin = ContinuousClock.now
@@ -111,18 +111,19 @@ struct Submit: AsyncParsableCommand {
             if json { say(json: answer.body) }
             for case .accepted(let id) in batch.results { ids.append(id) }
             for case .rejected(let problem) in batch.results {
-                rejected["\(problem.title): \(problem.detail)", default: 0] += 1
+                rejected[problem.message(arguments: CommandLine.arguments), default: 0] += 1
             }
             if let durability = batch.durability { weakest.insert(durability) }
-            if !json { await progress.show("submitted \(start + tasks.count) of \(count)") }
+            if showsProgress { await progress.show("Submitted \(start + tasks.count) of \(count)") }
         }
         await progress.end()
         if !json {
             let levels = weakest.isEmpty ? "" : " (\(weakest.sorted().joined(separator: ", ")))"
-            say(
-                "accepted \(ids.count), rejected \(count - ids.count) in \(shown(ContinuousClock.now - begin, digits: 2))\(levels)"
-            )
-            for (reason, times) in rejected.sorted(by: { $0.key < $1.key }) { say("  \(times) times: \(reason)") }
+            let elapsed = shown(ContinuousClock.now - begin, digits: 2)
+            say("Submitted \(counted(ids.count, "task")) in \(elapsed)\(levels).")
+        }
+        for (reason, times) in rejected.sorted(by: { $0.key < $1.key }) {
+            CommandFailure("\(counted(times, "task")) rejected: \(reason)").report(arguments: CommandLine.arguments)
         }
         if wait { try await awaitAll(ids, client) }
         if ids.count < count { throw ExitCode(1) }
@@ -141,13 +142,15 @@ struct Submit: AsyncParsableCommand {
             first = min(first ?? task.createdAt, task.createdAt)
             last = [last, task.finishedAt].compactMap(\.self).max()
             let ended = outcomes.values.reduce(0, +)
-            if !json, ended % max(1, ids.count / 20) == 0 { await progress.show("\(ended) of \(ids.count) have ended") }
+            if showsProgress, ended % max(1, ids.count / 20) == 0 {
+                await progress.show("\(ended) of \(ids.count) finished")
+            }
         }
         await progress.end()
         let summary = outcomes.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")
-        if !json {
+        if !json, !ids.isEmpty {
             let span = first.flatMap { first in last.map { max(0, $0.milliseconds - first.milliseconds) } } ?? 0
-            say("\(summary.isEmpty ? "nothing" : summary) after \(shown(.milliseconds(span), digits: 2))")
+            say("Finished in \(shown(.milliseconds(span), digits: 2)): \(summary).")
         }
         if outcomes.keys.contains(where: { $0 != "completed" }) { throw ExitCode(1) }
     }

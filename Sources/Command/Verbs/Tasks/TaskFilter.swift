@@ -2,49 +2,73 @@ import ApusPrimitives
 import ArgumentParser
 import Foundation
 
-/// Which tasks are meant: all that is given has to fit.
+/// Selects tasks. A task must match every option that is given.
 struct TaskFilter: ParsableArguments {
-    @Option(help: "Only these: pending, processing, completed ... (separated by commas)")
+    @Option(
+        help:
+            "Filter by status: scheduled, blocked, pending, running, completed, failed, cancelled or expired. Separate several with commas."
+    )
     var status: String?
 
-    @Option(help: "Only this queue.")
+    @Option(help: "Filter by queue.")
     var queue: String?
 
-    @Option(help: "Only this task type.")
+    @Option(help: "Filter by task type.")
     var type: String?
 
-    @Option(help: "Only the tasks of this schedule.")
+    @Option(help: "Filter by the schedule that submitted the task.")
     var schedule: String?
 
-    @Option(help: "Only those with this in their metadata, KEY=VALUE. Can be given several times.")
-    var metadata: [String] = []
+    @Option(help: ArgumentHelp("Filter by the workflow that the task belongs to.", valueName: "id"))
+    var workflow: String?
 
-    @Option(help: "Only those with this in their type, queue, id, error, metadata, workflow or keys.")
+    @Option(
+        help: ArgumentHelp("Filter by a metadata entry. Can be repeated.", valueName: "key=value"),
+        transform: OptionValue.pair)
+    var metadata: [(key: String, value: String)] = []
+
+    @Option(help: "Search for text in the type, queue, ID, error, metadata, workflow and keys.")
     var text: String?
 
     @Option(
         help: ArgumentHelp(
-            "Only those that wait for this reason: \(WaitReason.allCases.map(\.name).joined(separator: ", "))."))
+            "Filter by the reason that the task is waiting: \(WaitReason.allCases.map(\.name).joined(separator: ", ")).",
+            valueName: "reason"))
     var waiting: String?
 
-    func validate() throws {
-        if let wrong = metadata.first(where: { !$0.dropFirst().contains("=") }) {
-            throw ValidationError("--metadata takes KEY=VALUE, such as customer=7, got \"\(wrong)\".")
-        }
+    @Option(
+        help: .time("Match tasks submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        transform: OptionValue.pastTime)
+    var since: Timestamp?
+
+    @Option(help: .time("Match tasks submitted before this time."), transform: OptionValue.pastTime)
+    var until: Timestamp?
+
+    func validate() throws { try requireOrder(since: since, until: until) }
+
+    var isEmpty: Bool { query.isEmpty && workflow == nil }
+
+    /// The parameters of `/api/tasks`, except for the workflow. They use the names and values that 1.2 nodes also accept.
+    var query: [URLQueryItem] {
+        queryItems([
+            ("status", status?.replacing("running", with: "processing")), ("queue", queue), ("task_type", type),
+            ("schedule", schedule), ("text", text), ("waiting", waiting), ("created_after", since?.rfc3339),
+            ("created_before", until?.rfc3339),
+        ]) + metadata.map { URLQueryItem(name: "metadata.\($0.key)", value: $0.value) }
     }
 
-    /// As `/api/tasks` takes it.
-    var query: [URLQueryItem] {
-        let fields = [
-            ("status", status), ("queue", queue), ("task_type", type), ("schedule", schedule), ("text", text),
-            ("waiting", waiting),
-        ]
-        return fields.compactMap { name, value in value.map { URLQueryItem(name: name, value: $0) } }
-            + metadata.map { text in
-                let key = text.prefix { $0 != "=" }
-                return URLQueryItem(name: "metadata.\(key)", value: String(text.dropFirst(key.count + 1)))
-            }
+    /// All parameters. The workflow may be given by a short ID, which takes a request to resolve.
+    func resolvedQuery(_ client: ClusterClient) async throws -> [URLQueryItem] {
+        guard let workflow else { return query }
+        let id = try await client.resolveWorkflow(workflow)
+        return query + [URLQueryItem(name: "workflow", value: id.description)]
     }
+}
+
+/// Rejects an empty time range. With durations it is easy to swap the two ends.
+func requireOrder(since: Timestamp?, until: Timestamp?) throws {
+    guard let since, let until, until <= since else { return }
+    throw ValidationError("--since must be earlier than --until, as in `--since 2h --until 1h`")
 }
 
 extension URLComponents {

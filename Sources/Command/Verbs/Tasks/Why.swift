@@ -1,25 +1,50 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusPrimitives
 import ArgumentParser
 import Foundation
 
 struct Why: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Says why a task does not run.")
+    static let configuration = CommandConfiguration(abstract: "Explain why a task is not running.")
 
-    @Argument(help: "The task's id.")
+    @Argument(help: .taskID)
     var id: String
 
-    @Flag(help: "Prints the answer of `GET /api/tasks/ID/why` as it is.")
-    var json = false
-
-    @OptionGroup var client: ClientOptions
+    @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        let id = try taskID(id)
-        let (why, answer) = try await client.client().ask(.get, "/api/tasks/\(id)/why", as: WhyDocument.self)
-        if json { return say(json: answer.body) }
-        let status = why.status.map { "\($0)" } ?? "unknown"
-        let owner = why.node.map { " (owner \($0))" } ?? ""
-        say("\(status)\(owner): \(why.detail)\(why.until.map { " (\(LocalTime.text($0)))" } ?? "")")
+        let client = try options.cluster.client()
+        let id = try await client.resolveTask(id)
+        let (why, answer) = try await client.ask(.get, "/api/tasks/\(id)/why", as: WhyDocument.self)
+        options.say(answer, lines: Self.lines(of: why))
+    }
+
+    static func lines(of why: WhyDocument) -> [String] {
+        var fields: [(name: String, value: String?)] = [
+            ("status", statusText(why.status ?? "unknown")), ("owner", why.node), ("reason", asCalled(why.detail)),
+            ("until", why.until.map { LocalTime.text($0) }),
+        ]
+        // Nodes of version 1.2 report only the IDs of the blocking tasks.
+        let blockers = why.blockers?.map { describe($0) } ?? why.waitsFor.map { "task \($0)" }
+        for blocker in blockers { fields.append(("blocker", blocker)) }
+        return fieldLines(fields)
+    }
+
+    private static func describe(_ blocker: WhyDocument.Blocker) -> String {
+        let name = blocker.name ?? ""
+        var subject = "\(blocker.kind) \(name)"
+        var details: [String?] = []
+        if blocker.kind == "task" {
+            subject = blocker.id.map { "task \($0)" } ?? "a task that this token cannot read"
+            details = [blocker.name.map { "step \($0)" }, blocker.taskType, blocker.status.map { statusText($0) }]
+        } else if blocker.kind == "limit" {
+            subject = name.replacing("_", with: " ")
+            let value = blocker.value.map { "set to " + String(decoding: JSONWriter.bytes(of: $0), as: UTF8.self) }
+            details = [blocker.queue.map { "queue \($0)" }, blocker.taskType.map { "type \($0)" }, value]
+        }
+        details.append(blocker.runAt.map { "due \(LocalTime.text($0))" })
+        let known = details.compactMap { $0 }.joined(separator: ", ")
+        let error = blocker.error.map { "; last error: " + clipped($0.line, 200) } ?? ""
+        return subject + (known.isEmpty ? "" : " (\(known))") + error
     }
 }

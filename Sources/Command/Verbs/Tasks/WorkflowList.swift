@@ -4,63 +4,59 @@ import ArgumentParser
 import Foundation
 
 struct WorkflowList: AsyncParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Lists workflows of the whole cluster, newest first, and what holds each up.")
+    static let configuration = CommandConfiguration(commandName: "list", abstract: "List workflows, newest first.")
 
-    @Option(help: "Only these: running, completed, failed, cancelled (separated by commas).")
+    @Option(
+        help:
+            "Filter by status: running (all unfinished), paused, completed, failed or cancelled. Separate several with commas."
+    )
     var status: String?
 
-    @Option(help: "Only those with this in their name, id, error or idempotency key.")
+    @Option(help: "Search for text in the name, ID, error and idempotency key.")
     var text: String?
 
-    @Option(help: "Only those that were accepted within this time: 15m, 2h.")
-    var since: String?
+    @Option(
+        help: .time(
+            "Match workflows submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
+        transform: OptionValue.pastTime)
+    var since: Timestamp?
 
-    @Flag(inversion: .prefixedNo, help: "Only messages of topics, or none of them. (default: both)")
+    @Option(help: .time("Match workflows submitted before this time."), transform: OptionValue.pastTime)
+    var until: Timestamp?
+
+    @Flag(
+        inversion: .prefixedNo,
+        help: "List only the workflows that deliver published messages, or leave them out. (default: list all)")
     var messages: Bool?
 
-    @Option(help: "How many at most (1...1000).")
+    @Option(help: "The maximum number of workflows to list, up to \(Limits.pageTasks).")
     var limit = 50
 
-    @Flag(help: "Prints the answer of `GET /api/workflows` as it is.")
-    var json = false
+    @OptionGroup var options: ChangeOptions
 
-    @OptionGroup var client: ClientOptions
+    func validate() throws { try requireOrder(since: since, until: until) }
 
     func run() async throws {
-        let now = Timestamp.now
-        let (page, answer) = try await client.client().ask(.get, try target(at: now), as: WorkflowListDocument.self)
-        if json { return say(json: answer.body) }
-        say(Self.lines(of: page, at: now, terminal: .output))
-    }
-
-    /// Only what is given is asked for: nodes of earlier versions know no filters.
-    func target(at now: Timestamp) throws -> String {
-        let after = try since.map { text in
-            guard let span = Duration(argument: text), span.milliseconds <= now.milliseconds else {
-                throw ValidationError("--since takes a time such as 90s, 15m or 2h, got \"\(text)\".")
-            }
-            return (now - span).rfc3339
-        }
-        let fields = [
-            ("status", status), ("text", text), ("messages", messages.map { "\($0)" }), ("created_after", after),
-            ("limit", String(limit)),
-        ]
-        var parts = URLComponents()
-        parts.path = "/api/workflows"
-        parts.queryItems = fields.compactMap { name, value in value.map { URLQueryItem(name: name, value: $0) } }
-        return parts.target
+        let query = queryItems([
+            ("status", status), ("text", text), ("messages", messages.map { "\($0)" }),
+            ("created_after", since?.rfc3339), ("created_before", until?.rfc3339),
+        ])
+        let (page, json) = try await options.cluster.client().list(
+            "/api/workflows", query, limit: limit, as: WorkflowListDocument.self)
+        if options.json { return say(json: json) }
+        say(Self.lines(of: page, at: .now, terminal: .output))
     }
 
     /// On a screen, what holds a workflow up stands below it, since an id leaves no room. In a pipe each has one line.
     static func lines(of page: WorkflowListDocument, at now: Timestamp, terminal: Terminal) -> [String] {
+        guard !page.workflows.isEmpty else { return ["No workflows found."] + page.footer("workflows") }
         let isScreen = terminal.columns != nil
         var table = Table(columns: [
             .init(title: "id"), .init(title: "status", isWhole: true),
             .init(title: "age", isRightAligned: true, rank: 2), .init(title: "node", rank: 3), .init(title: "name"),
             .init(title: "steps", isRightAligned: true, rank: 1),
         ])
-        if !isScreen { table.columns.append(.init(title: "held up by")) }
+        if !isScreen { table.columns.append(.init(title: "waiting on")) }
         let holds = page.workflows.map { workflow in workflow.heldBy.map { "\($0.name): \($0.text)" } }
         table.rows = zip(page.workflows, holds).map { workflow, hold in
             let name = workflow.name ?? "-"
@@ -78,11 +74,6 @@ struct WorkflowList: AsyncParsableCommand {
             guard let hold, let width = terminal.columns else { continue }
             lines += wrapped(hold, width: width - 2).map { "  " + $0 }
         }
-        if page.workflows.isEmpty { lines.append("no workflow") }
-        if page.next != nil { lines.append("there are more: --limit") }
-        if !page.missing.isEmpty {
-            lines.append("not listed, since they did not answer: \(page.missing.joined(separator: ", "))")
-        }
-        return lines
+        return lines + page.footer("workflows")
     }
 }

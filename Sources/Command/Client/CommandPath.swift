@@ -1,0 +1,58 @@
+import ApusPrimitives
+package import ArgumentParser
+
+/// The command that the leading words of a command line select. It explains mistakes that the argument parser reports only as
+/// unexpected arguments.
+package struct CommandPath {
+    private var command: any ParsableCommand.Type
+    private var words: [String] = []
+    private var rest: ArraySlice<String>
+
+    /// Words that other tools use, each with the subcommands that have the same purpose here.
+    private static let synonyms: [String: [String]] = [
+        "ls": ["list"], "ps": ["list"], "show": ["get"], "describe": ["get"], "info": ["get", "status"],
+        "inspect": ["get"], "status": ["get"], "rm": ["delete", "cancel"], "del": ["delete", "cancel"],
+        "delete": ["cancel"], "remove": ["cancel"], "stop": ["down", "pause", "cancel"], "start": ["up", "submit"],
+        "add": ["set", "submit"], "new": ["create", "submit"], "create": ["submit"], "run": ["submit"],
+        "enqueue": ["submit"], "update": ["set"], "edit": ["set"], "unpause": ["resume"], "clear": ["purge"],
+    ]
+
+    /// Throws if a word that must be a subcommand is unknown.
+    package init(_ arguments: [String], root: any ParsableCommand.Type) throws(CommandFailure) {
+        command = root
+        rest = arguments.dropFirst(arguments.first == "help" ? 1 : 0)
+        while !command.configuration.subcommands.isEmpty, let word = rest.first, !word.hasPrefix("-") {
+            guard let next = subcommand(named: word) else { throw unknown(word) }
+            command = next
+            words.append(word)
+            rest = rest.dropFirst()
+        }
+    }
+
+    /// The error for a command line that failed to parse because it has options before its subcommand, if it has any.
+    package var misplacedOptions: CommandFailure? {
+        guard let option = rest.first, let name = rest.first(where: { subcommand(named: $0) != nil }) else {
+            return nil
+        }
+        return CommandFailure("options must follow the command; put `\(option)` after `\(prefix) \(name)`", code: 64)
+    }
+
+    private var prefix: String { ([calledAs] + words).joined(separator: " ") }
+
+    private func subcommand(named word: String) -> (any ParsableCommand.Type)? {
+        command.configuration.subcommands.first { $0._commandName == word || $0.configuration.aliases.contains(word) }
+    }
+
+    private func unknown(_ word: String) -> CommandFailure {
+        let subcommands = command.configuration.subcommands
+        let names = subcommands.flatMap { [$0._commandName] + $0.configuration.aliases }
+        let nearest = Self.synonyms[word]?.first(where: names.contains) ?? nearestName(to: word, among: names)
+        let guess = nearest.map { "did you mean `\($0)`?" }
+        guard !words.isEmpty else {
+            return CommandFailure("unknown command `\(word)`; " + (guess ?? "see `\(calledAs) --help`"), code: 64)
+        }
+        return CommandFailure(
+            "`\(prefix)` has no subcommand `\(word)`" + (guess.map { "; \($0)" } ?? "")
+                + "\nSubcommands: \(subcommands.map { $0._commandName }.joined(separator: ", "))", code: 64)
+    }
+}

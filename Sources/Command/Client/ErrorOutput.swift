@@ -1,0 +1,49 @@
+import ApusAPIModel
+import ApusPrimitives
+
+extension CommandFailure {
+    /// Prints the error to standard error: as `Error: MESSAGE`, or as one line of JSON if the command line has `--json`.
+    package func report(arguments: [String]) {
+        guard Self.wantsJSON(arguments) else { return complain(message) }
+        sayToStandardError(printable(json: String(decoding: json, as: UTF8.self)))
+    }
+
+    /// Looks at the raw arguments, because a usage error leaves no parsed command to ask.
+    package static func wantsJSON(_ arguments: [String]) -> Bool { arguments.prefix { $0 != "--" }.contains("--json") }
+
+    var json: [UInt8] {
+        var error = JSONFields("message", asCalled(message))
+        error.add("exit_code", Int(code))
+        error.add("problem", problem.map { RawJSON($0) })
+        return JSONFields("error", error).bytes
+    }
+}
+
+extension ProblemDocument {
+    /// The problem as an error message. Fields of the request are named after the options in `arguments` that set them.
+    func message(arguments: [String]) -> String {
+        let options = Set(arguments.map { String($0.prefix { $0 != "=" }) })
+        func label(_ pointer: String) -> String { Self.options(for: pointer).first(where: options.contains) ?? pointer }
+        let code = " (HTTP \(status))"
+        if errors.count == 1, let pointer = errors.first?.pointer, !pointer.isEmpty, detail.hasPrefix(pointer) {
+            return label(pointer) + detail.dropFirst(pointer.count) + code
+        }
+        // The field error of an unknown task type only repeats the detail.
+        let items = type.hasSuffix("unknown-task-type") ? [] : errors
+        return (detail.isEmpty ? title : detail) + code
+            + items.map { "\n  " + ($0.pointer.isEmpty ? "" : "\(label($0.pointer)): ") + $0.detail }.joined()
+    }
+
+    /// The options that may have set a field or query parameter. Most have its name: `/unique/at_most` is `--unique-at-most`.
+    private static func options(for pointer: String) -> [String] {
+        let field = String(pointer.dropFirst(pointer.hasPrefix("/task/") ? "/task/".count : 1))
+        let renamed = [
+            "max_retries": ["--retries"], "callback_url": ["--webhook", "--callback"], "interval": ["--every"],
+            "task_type": ["--type"], "created_after": ["--since"], "created_before": ["--until"],
+            "retry/backoff": ["--backoff"], "retry/base": ["--backoff-base"], "retry/max": ["--backoff-max"],
+            "retry/jitter": ["--backoff-jitter"], "unique/key": ["--unique"], "unique/on_repeat": ["--on-repeat"],
+            "expires_in": ["--expires"], "idempotency_key": ["--key"],
+        ]
+        return (renamed[field] ?? []) + ["--" + field.replacing("_", with: "-").replacing("/", with: "-")]
+    }
+}

@@ -1,0 +1,80 @@
+import ApusAPIModel
+import ApusPrimitives
+import ArgumentParser
+import Foundation
+
+/// Parsers for option values. The argument parser prefixes their errors with the option and the rejected value.
+enum OptionValue {
+    /// A duration, in the seconds that the API expects.
+    static func seconds(_ text: String) throws -> Double {
+        guard let duration = Duration(argument: text) else {
+            throw ValidationError("expected a duration such as 500ms, 30s, 5m, 2h or 7d")
+        }
+        return duration / .seconds(1)
+    }
+
+    /// A date and time, or a duration that counts back from now.
+    static func pastTime(_ text: String) throws -> Timestamp {
+        if let time = timestamp(text) { return time }
+        guard let age = Duration(argument: text) else {
+            throw ValidationError("expected a duration such as 15m or 2h, or a time such as \(timeExamples)")
+        }
+        return Timestamp(milliseconds: max(0, Timestamp.now.milliseconds - age.milliseconds))
+    }
+
+    static func time(_ text: String) throws -> Timestamp {
+        guard let time = timestamp(text) else { throw ValidationError("expected a time such as \(timeExamples)") }
+        return time
+    }
+
+    /// A number or a name. The node validates both, so that its range and names are defined in one place.
+    static func priority(_ text: String) -> JSONValue {
+        Int64(text).map { .integer($0) } ?? .string(text.lowercased())
+    }
+
+    /// `KEY=VALUE`. The value may be empty, or contain further equals signs.
+    static func pair(_ text: String) throws -> (key: String, value: String) {
+        let key = text.prefix { $0 != "=" }
+        guard !key.isEmpty, key.count < text.count else {
+            throw ValidationError("expected KEY=VALUE, such as customer=7")
+        }
+        return (String(key), String(text.dropFirst(key.count + 1)))
+    }
+
+    private static let timeExamples = "2030-01-31T09:00:00Z or '2030-01-31 09:00' (local time)"
+
+    /// RFC 3339, or a date with an optional time of day in the local time zone, as the commands print it.
+    private static func timestamp(_ text: String) -> Timestamp? {
+        if let time = Timestamp(rfc3339: text.replacing(" ", with: "T")) { return time }
+        guard let match = text.wholeMatch(of: /(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?/),
+            let asUTC = Timestamp(rfc3339: "\(match.1)T\(match.2 ?? "00:00")\(match.3 ?? ":00")Z"),
+            asUTC.milliseconds >= 0
+        else { return nil }
+        var seconds = time_t(asUTC.milliseconds / 1000)
+        var parts = tm()
+        gmtime_r(&seconds, &parts)
+        // Lets `mktime` decide whether daylight saving time applies on that date.
+        parts.tm_isdst = -1
+        return Timestamp(milliseconds: Int64(mktime(&parts)) * 1000 + asUTC.milliseconds % 1000)
+    }
+}
+
+extension ArgumentHelp {
+    static func duration(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "duration") }
+
+    static func time(_ abstract: String) -> ArgumentHelp { ArgumentHelp(abstract, valueName: "time") }
+
+    /// - Parameter defaultValue: describes the value that applies without the argument.
+    static func json(_ subject: String, default defaultValue: String = "null") -> ArgumentHelp {
+        ArgumentHelp(
+            "\(subject): JSON, @FILE to read a file, or - for standard input. (default: \(defaultValue))",
+            valueName: "json")
+    }
+
+    static var taskID: ArgumentHelp { "The task ID, or its last 8 characters." }
+
+    static var workflowID: ArgumentHelp { "The workflow ID, or its last 8 characters." }
+}
+
+/// A duration that the API gives in seconds, in the form that options accept: `90s`, `5m`.
+func durationText(seconds: Double) -> String { seconds == 0 ? "0s" : Duration.seconds(seconds).argumentText }

@@ -1,0 +1,112 @@
+import ApusAPIModel
+import ApusPrimitives
+import Foundation
+
+/// The last 8 or more characters of a task or workflow ID, as the dashboard shows them.
+///
+/// The start of an ID is not accepted. It is a timestamp that all tasks of the same minute share, so it could select another
+/// task once the intended one has expired.
+struct ShortID {
+    struct Candidate {
+        var id: TaskID
+        var summary: String
+    }
+
+    /// The outcome of searching the cluster.
+    struct Matches {
+        var candidates: [Candidate] = []
+        /// Nodes that could not be searched.
+        var missing: Set<String> = []
+    }
+
+    let suffix: String
+
+    init?(_ text: String) {
+        guard text.wholeMatch(of: /[0-9a-fA-F-]{8,35}/) != nil else { return nil }
+        suffix = text.lowercased()
+    }
+
+    /// The only match. Throws if there are several, or if a node that was not searched could hold another.
+    ///
+    /// - Parameter noun: what was searched for, such as `task`.
+    func select(from matches: Matches, noun: String) throws(CommandFailure) -> TaskID {
+        let list = matches.candidates.map { "\n  \($0.id)  \($0.summary)" }.joined()
+        guard matches.candidates.count < 2 else {
+            throw CommandFailure("short ID \(suffix) is ambiguous; use one of these full IDs:" + list)
+        }
+        guard matches.missing.isEmpty else {
+            throw CommandFailure(
+                "cannot resolve short ID \(suffix) because \(matches.missing.sorted().joined(separator: ", ")) did not "
+                    + "respond; try again, or use the full ID" + (list.isEmpty ? "" : "\nThe other nodes have:" + list))
+        }
+        guard let match = matches.candidates.first else {
+            throw CommandFailure(
+                "no \(noun) has an ID that ends in \(suffix); a short ID is the last 8 characters of the ID, and a \(noun) "
+                    + "that finished long ago may need its full ID")
+        }
+        return match.id
+    }
+}
+
+extension ClusterClient {
+    /// The ID that an argument refers to. The task routes also accept the ID of a workflow, so workflows are searched too.
+    func resolveTask(_ text: String) async throws -> TaskID {
+        if let id = TaskID(text) { return id }
+        let short = try shortID(text, noun: "task")
+        var matches = try await tasks(endingIn: short, at: "/api/tasks")
+        let workflows = try await workflows(endingIn: short)
+        matches.candidates += workflows.candidates
+        matches.missing.formUnion(workflows.missing)
+        return try short.select(from: matches, noun: "task")
+    }
+
+    func resolveWorkflow(_ text: String) async throws -> TaskID {
+        if let id = TaskID(text) { return id }
+        let short = try shortID(text, noun: "workflow")
+        return try short.select(from: try await workflows(endingIn: short), noun: "workflow")
+    }
+
+    /// - Parameter path: a route that lists tasks.
+    func tasks(endingIn short: ShortID, at path: String) async throws -> ShortID.Matches {
+        try await search(path, for: short, as: TaskListDocument.self) {
+            ShortID.Candidate(id: $0.id, summary: "task \(clipped($0.taskType, 40)), \(statusText($0.status))")
+        }
+    }
+
+    private func workflows(endingIn short: ShortID) async throws -> ShortID.Matches {
+        try await search("/api/workflows", for: short, as: WorkflowListDocument.self) {
+            ShortID.Candidate(id: $0.id, summary: "workflow \(clipped($0.name ?? "without a name", 40)), \($0.status)")
+        }
+    }
+
+    /// Reads every page: the text search also matches metadata and errors, and a second match may be on the last page.
+    private func search<Page: ListPage>(
+        _ path: String, for short: ShortID, as type: Page.Type, _ describe: (Page.Item) -> ShortID.Candidate
+    ) async throws -> ShortID.Matches {
+        let filter = [URLQueryItem(name: "text", value: short.suffix)]
+        var matches = ShortID.Matches()
+        var cursor: TaskID?
+        do {
+            repeat {
+                let found = try await page(path, filter, limit: Limits.pageTasks, after: cursor, as: type).document
+                matches.candidates += found.items.map(describe).filter { $0.id.description.hasSuffix(short.suffix) }
+                matches.missing.formUnion(found.missing)
+                cursor = found.nextCursor
+            } while cursor != nil
+        } catch var failure as CommandFailure where failure.problem != nil {
+            // A token may be allowed to read one task without being allowed to list tasks.
+            failure.message = "cannot resolve short ID \(short.suffix), so use the full ID: \(failure.message)"
+            throw failure
+        }
+        return matches
+    }
+
+    private func shortID(_ text: String, noun: String) throws(CommandFailure) -> ShortID {
+        guard let short = ShortID(text) else {
+            throw CommandFailure(
+                "`\(clipped(text, 60))` is not a \(noun) ID; expected a UUID such as 01980f4e-5b6a-7c3d-8e9f-0123456789ab, "
+                    + "or its last 8 characters")
+        }
+        return short
+    }
+}

@@ -1,0 +1,109 @@
+import ApusAPIModel
+import ApusPrimitives
+
+/// A response that contains users' JSON, such as payloads and results.
+///
+/// `JSONDecoder` rounds numbers, reorders keys and rejects some valid values, such as `1e999`. So users' values are replaced
+/// by numbered placeholders before decoding, and their original bytes are put back afterwards.
+private protocol ContainsUserJSON {
+    /// The paths of those values. `*` stands for every element of an array.
+    static var userJSONPaths: [[String]] { get }
+
+    mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON)
+}
+
+extension ClusterClient.Answer {
+    /// Like `document(as:)`, but payloads and results are exactly the bytes that the cluster stores.
+    func exactDocument<Document: Decodable>(as type: Document.Type) throws -> Document {
+        guard (200..<300).contains(status), let container = type as? any ContainsUserJSON.Type else {
+            return try document(as: type)
+        }
+        var parser = JSONPullParser(body, maximumDepth: 5 * Limits.jsonDepth)
+        // Dropped: decoding reports a response that is not JSON.
+        guard let ranges = try? parser.ranges(at: container.userJSONPaths) else { return try document(as: type) }
+        var masked = self
+        for (number, range) in ranges.enumerated().reversed() {
+            masked.body.replaceSubrange(range, with: Array(String(number).utf8))
+        }
+        let decoded = try masked.document(as: type)
+        guard var restored = decoded as? any ContainsUserJSON else { return decoded }
+        restored.replaceUserJSON { placeholder in
+            Int(placeholder.text).map { RawJSON(Array(body[ranges[$0]])) } ?? placeholder
+        }
+        return restored as? Document ?? decoded
+    }
+}
+
+extension JSONPullParser {
+    /// Reads the next value, and returns the positions of the values other than null at `paths`, in ascending order.
+    fileprivate mutating func ranges(at paths: [[String]]) throws(JSONError) -> [Range<Int>] {
+        func below(_ step: String) -> [[String]] { paths.filter { $0.first == step }.map { Array($0.dropFirst()) } }
+        let kind = try peek()
+        let isMatch = paths.contains(where: \.isEmpty)
+        guard !isMatch, !paths.isEmpty, kind == .object || kind == .array else {
+            let range = try skipValue()
+            return isMatch && kind != .null ? [range] : []
+        }
+        var found: [Range<Int>] = []
+        var isFirst = true
+        if kind == .object {
+            try beginObject()
+            while let key = try nextKey(isFirst: &isFirst) { found += try ranges(at: below(key)) }
+        } else {
+            try beginArray()
+            while try nextElement(isFirst: &isFirst) { found += try ranges(at: below("*")) }
+        }
+        return found
+    }
+}
+
+extension TaskDocument: ContainsUserJSON {
+    fileprivate static var userJSONPaths: [[String]] {
+        [["payload"], ["result"], ["checkpoint"], ["parents", "*", "result"], ["awaited", "*", "result"]]
+    }
+
+    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
+        func restored(_ parents: [Parent]) -> [Parent] {
+            parents.map { parent in
+                var parent = parent
+                parent.result = parent.result.map(original)
+                return parent
+            }
+        }
+        payload = payload.map(original)
+        result = result.map(original)
+        checkpoint = checkpoint.map(original)
+        parents = restored(parents)
+        awaited = awaited.map(restored)
+    }
+}
+
+extension ScheduleDocument: ContainsUserJSON {
+    fileprivate static var userJSONPaths: [[String]] { [["task", "payload"]] }
+
+    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
+        task.payload = task.payload.map(original)
+    }
+}
+
+extension SchedulesDocument: ContainsUserJSON {
+    fileprivate static var userJSONPaths: [[String]] { [["schedules", "*", "task", "payload"]] }
+
+    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
+        for index in schedules.indices { schedules[index].replaceUserJSON(original) }
+    }
+}
+
+extension SubscriptionDocument: ContainsUserJSON {
+    fileprivate static var userJSONPaths: [[String]] { [["task"]] }
+
+    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) { task = original(task) }
+}
+
+extension SubscriptionsDocument: ContainsUserJSON {
+    fileprivate static var userJSONPaths: [[String]] { [["subscriptions", "*", "task"]] }
+
+    fileprivate mutating func replaceUserJSON(_ original: (RawJSON) -> RawJSON) {
+        for index in subscriptions.indices { subscriptions[index].replaceUserJSON(original) }
+    }
+}
