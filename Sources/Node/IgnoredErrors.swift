@@ -6,7 +6,7 @@ import Synchronization
 /// Errors after which a node goes on as if nothing had happened. Each is counted, the first one of a place is logged, and then one line
 /// a minute. No code of a node drops an error by another way: `scripts/format --check` looks for it.
 final class IgnoredErrors: Sendable {
-    /// What was tried: the label of `apus_ignored_total`.
+    /// What was tried: the label of `apus_ignored_errors_total`.
     enum Place: String, CaseIterable {
         case clusterKey = "cluster_key"
         case datagram

@@ -197,7 +197,7 @@ extension ByteReader {
             id: id, profile: profile, state: state, incarnation: Incarnation(try varint32("incarnation")),
             since: try instant(), load: try loadDigest(), viewNumber: try varint(),
             heardAt: try optional { reader throws(WireError) in try reader.instant() }, isExitProven: try bool())
-        guard !record.isExitProven || !record.state.isLiving else { throw .invalid("proof of a living member's end") }
+        guard !record.isExitProven || !record.state.isLiving else { throw .invalid("exit proof for a live member") }
         try skipFields()
         return record
     }

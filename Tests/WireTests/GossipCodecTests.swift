@@ -260,7 +260,7 @@ import Testing
         var writer = ByteWriter()
         writer.memberRecord(MemberRecord(id: Self.b, profile: Self.profile, since: .zero, isExitProven: true))
         var reader = ByteReader(writer.bytes)
-        #expect(throws: WireError.invalid("proof of a living member's end")) { try reader.memberRecord() }
+        #expect(throws: WireError.invalid("exit proof for a live member")) { try reader.memberRecord() }
     }
 
     @Test func aRecordOfAnUnknownStateIsRefused() {

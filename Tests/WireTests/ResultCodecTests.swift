@@ -96,7 +96,7 @@ struct ResultCodecTests {
                 try Self.reading({ $0.keepRequest(part) }, { (r) throws(WireError) in try r.keepRequest() })
             }
         }
-        #expect(throws: WireError.invalid("need of a result")) {
+        #expect(throws: WireError.invalid("result retention state")) {
             try Self.reading({ $0.uint8(4) }, { (r) throws(WireError) in try r.resultNeed() })
         }
         #expect(throws: WireError.invalid("state of a copy")) {

@@ -2,7 +2,7 @@ import ApusPrimitives
 
 /// Something that a node knows to be wrong, for people: what it is, what it means, and what ends it.
 ///
-/// Each stands in `status`, in the log when it begins and ends, and in the metric `apus_concerns`, on which an alert rests. So a new
+/// Each stands in `status`, in the log when it begins and ends, and in the metric `apus_warnings`, on which an alert rests. So a new
 /// kind needs only a line in `OwnedQueue.findings`, and one in `Troubleshooting.md` of the manual, which a test compares.
 struct Concern: Equatable, Sendable {
     enum Kind: String, CaseIterable, Sendable {

@@ -53,7 +53,7 @@ extension TaskSpec {
             number(dependencies.needed ?? 0, "needed dependencies", upTo: Limits.dependencies),
             text(workflow?.ref, "ref", 0...Limits.nameBytes),
             text(idempotency?.key, "idempotency key", 1...Limits.keyBytes),
-            number(idempotency?.window ?? 0, "window of a key", upTo: year),
+            number(idempotency?.window ?? 0, "idempotency window", upTo: year),
             text(orderingKey, "ordering key", 1...Limits.keyBytes),
             text(callbackURL, "callback URL", 0...Limits.urlBytes),
             text(submittedBy, "submitter", 0...Limits.submitterBytes),

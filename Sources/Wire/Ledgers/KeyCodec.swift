@@ -140,7 +140,7 @@ extension ByteReader {
         case 2: .notHome
         case 3: .moving
         case 4: Self.fullReply(try varint32("seconds"))
-        case 5: .diskFull(folder: try string(upTo: Limits.folderBytes, "data folder"))
+        case 5: .diskFull(folder: try string(upTo: Limits.folderBytes, "data directory"))
         case 6: .unavailable
         default: throw .invalid("reply about keys")
         }

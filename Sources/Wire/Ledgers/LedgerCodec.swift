@@ -149,7 +149,7 @@ extension ByteReader {
             isSolitary: try bool(), parents: try parentOutcomes())
         assignment.spec.dependencies.keepOnce(&assignment.parents)
         guard assignment.parents.count == assignment.spec.dependencies.parents.count else {
-            throw .invalid("ends of parents")
+            throw .invalid("dependency results")
         }
         try fields { (reader, number) throws(WireError) in
             switch number {

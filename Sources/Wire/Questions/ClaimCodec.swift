@@ -26,7 +26,7 @@ extension ByteReader {
         let queue = try string(upTo: Limits.nameBytes, "queue")
         guard NodeName.isValid(queue) else { throw .invalid("queue") }
         return CreditClaim(
-            queue: queue, view: try uint64(), number: try varint(), wanted: try varint32("starts that are wanted"),
+            queue: queue, view: try uint64(), number: try varint(), wanted: try varint32("requested credits"),
             unused: try varint32("unused credits"),
             held: try array(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
                 CreditClaim.Held(ledger: try reader.ledgerID(), count: try reader.varint32("leases"))

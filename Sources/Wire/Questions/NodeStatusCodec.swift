@@ -124,7 +124,7 @@ extension ByteReader {
                     reader throws(WireError) in
                     try reader.string(upTo: Limits.reasonBytes, "complaint")
                 }
-            case 9: status.registryProblem = try reader.string(upTo: Limits.reasonBytes, "registry's problem")
+            case 9: status.registryProblem = try reader.string(upTo: Limits.reasonBytes, "Redis error")
             case 5:
                 status.keys = NodeStatus.Keys(
                     count: try reader.varint(), bytes: try reader.varint(), limit: try reader.varint())

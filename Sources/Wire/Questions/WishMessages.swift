@@ -192,7 +192,7 @@ extension ByteReader {
         case 4: .notDue
         case 5: .retryRest
         case 6: .dependencies
-        case 12: .order(behind: Int(try varint32("tasks before it")))
+        case 12: .order(behind: Int(try varint32("tasks ahead")))
         case 7: .fence(until: try optionalInstant())
         case 8: .ownerPaused
         case 14: .queuePaused
@@ -229,7 +229,7 @@ extension ByteReader {
                     payload: try reader.byteString(upTo: Limits.payloadBytes, "payload"))
             }
             return TaskChangeRequest(task: task, wish: .mend(payloads))
-        default: throw .invalid("wish")
+        default: throw .invalid("task change")
         }
     }
 

@@ -75,7 +75,7 @@ extension ByteReader {
     }
 
     public mutating func parentOutcome() throws(WireError) -> ParentOutcome {
-        guard let end = ParentOutcome.End(rawValue: try uint8()) else { throw .invalid("end of a parent") }
+        guard let end = ParentOutcome.End(rawValue: try uint8()) else { throw .invalid("dependency status") }
         return ParentOutcome(
             end: end,
             result: try optional { reader throws(WireError) in
@@ -85,7 +85,7 @@ extension ByteReader {
     }
 
     mutating func parentOutcomes() throws(WireError) -> [ParentOutcome?] {
-        try array(upTo: Limits.dependencies, "ends of parents") { reader throws(WireError) in
+        try array(upTo: Limits.dependencies, "dependency results") { reader throws(WireError) in
             try reader.optional { reader throws(WireError) in try reader.parentOutcome() }
         }
     }
@@ -95,7 +95,7 @@ extension ByteReader {
         case 1: .ended(try parentOutcome())
         case 2: .open
         case 3: .unknown
-        default: throw .invalid("answer about a parent")
+        default: throw .invalid("dependency reply")
         }
     }
 

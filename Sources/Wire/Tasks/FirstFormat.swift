@@ -46,7 +46,7 @@ extension ByteReader {
         record.parents = try parentOutcomes()
         record.failedBy = try optional { reader throws(WireError) in try reader.taskID() }
         record.history = try taskHistory()
-        record.ordinal = try number(upTo: Limits.placeNumber, "place in an order")
+        record.ordinal = try number(upTo: Limits.placeNumber, "ordering position")
         record.isBehind = try bool()
         record.isCalledBack = try bool()
     }

@@ -51,7 +51,7 @@ extension ByteReader {
         TaskHistory(
             steps: try array(upTo: Limits.historySteps, "history") { reader throws(WireError) in
                 try reader.historyStep()
-            }, cut: try counter("steps cut from a history"))
+            }, cut: try counter("dropped history steps"))
     }
 
     private mutating func historyStep() throws(WireError) -> TaskHistory.Step {

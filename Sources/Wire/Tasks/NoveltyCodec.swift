@@ -126,7 +126,7 @@ extension ByteReader {
         case 19: spec.join = try join()
         case 20: spec.round = try counter("run of a workflow")
         case 21:
-            guard var plan = spec.plan else { throw .invalid("pause of a task that is no workflow") }
+            guard var plan = spec.plan else { throw .invalid("pause policy outside a workflow") }
             plan.pausesOnFailure = try bool()
             spec.workflow?.role = .root(plan)
         case 22: spec.addedBy = try taskID()
@@ -147,20 +147,20 @@ extension ByteReader {
 
     private mutating func uniqueness() throws(WireError) -> Uniqueness {
         let key = try key("unique key")
-        guard let onRepeat = Uniqueness.Repeat(rawValue: try uint8()) else { throw .invalid("what a repeat does") }
+        guard let onRepeat = Uniqueness.Repeat(rawValue: try uint8()) else { throw .invalid("on_repeat policy") }
         var unique = Uniqueness(key: key, onRepeat: onRepeat)
         switch try uint8() {
         case 1: unique.until = .start
         case 2: unique.until = .end
-        case 3: unique.until = .period(try period("period of a unique key"))
-        default: throw .invalid("end of a unique key")
+        case 3: unique.until = .period(try period("deduplication period"))
+        default: throw .invalid("deduplication window")
         }
         unique.atMost = try optionalPeriod("longest delay")
         unique.size = try optional { reader throws(WireError) in
             UInt32(try reader.number(upTo: UInt64(Limits.gatheredPayloads), "gathered payloads"))
         }
         unique.window = try varint()
-        unique.count = try counter("requests taken in")
+        unique.count = try counter("merged submissions")
         return unique
     }
 
@@ -169,7 +169,7 @@ extension ByteReader {
         guard let policy = TaskDependencies.FailurePolicy(rawValue: try uint8()) else {
             throw .invalid("policy of a join")
         }
-        return TaskSpec.Join(group: group, onFailure: policy, patience: try optionalPeriod("patience of a join"))
+        return TaskSpec.Join(group: group, onFailure: policy, patience: try optionalPeriod("join timeout"))
     }
 
     private mutating func optionalPeriod(_ field: String) throws(WireError) -> UInt64? {

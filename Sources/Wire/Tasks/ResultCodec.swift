@@ -140,7 +140,7 @@ extension ByteReader {
     }
 
     public mutating func resultNeed() throws(WireError) -> ResultNeed {
-        guard let need = ResultNeed(rawValue: try uint8()) else { throw .invalid("need of a result") }
+        guard let need = ResultNeed(rawValue: try uint8()) else { throw .invalid("result retention state") }
         return need
     }
 }

@@ -251,7 +251,7 @@ extension ByteReader {
 
     mutating func idempotency() throws(WireError) -> TaskSpec.Idempotency {
         TaskSpec.Idempotency(
-            key: try key("idempotency key"), body: try bodyDigest(), window: try period("window of a key"))
+            key: try key("idempotency key"), body: try bodyDigest(), window: try period("idempotency window"))
     }
 
     public mutating func taskFailure() throws(WireError) -> TaskFailure {
@@ -262,7 +262,7 @@ extension ByteReader {
         case 0: failure.isRetryable = false
         case 1: break
         case 2:
-            failure.retryAfter = UInt32(try number(upTo: UInt64(Limits.retryAfterMilliseconds), "rest before a retry"))
+            failure.retryAfter = UInt32(try number(upTo: UInt64(Limits.retryAfterMilliseconds), "retry delay"))
         default: throw .invalid("whether a failure is retryable")
         }
         try skipFields()
@@ -293,7 +293,7 @@ extension ByteReader {
         var lease = Lease(token: try attemptToken(), holder: try nodeID(), at: try timestamp(), isStarted: try bool())
         try fields { (reader, number) throws(WireError) in
             guard number == 1 else { return false }
-            lease.silence = try reader.varint32("silence of a worker")
+            lease.silence = try reader.varint32("lease duration")
             return true
         }
         return lease
@@ -337,13 +337,13 @@ extension ByteReader {
         case 19: record.parents = try parentOutcomes()
         case 20: record.failedBy = try taskID()
         case 21: record.history = try taskHistory()
-        case 22: record.ordinal = try self.number(upTo: Limits.placeNumber, "place in an order")
+        case 22: record.ordinal = try self.number(upTo: Limits.placeNumber, "ordering position")
         case 23: record.isBehind = try bool()
         case 24: record.isCalledBack = try bool()
         case 40: record.isBeingRestored = try bool()
         case 25: record.checkpoint = try checkpoint()
         case 26: record.progress = try taskProgress()
-        case 27: record.pardoned = try counter("pardoned interruptions")
+        case 27: record.pardoned = try counter("excused interruptions")
         default: return try seldomField(number, of: &record)
         }
         return true

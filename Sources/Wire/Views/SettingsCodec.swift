@@ -219,7 +219,7 @@ extension ByteReader {
     }
 
     private mutating func breaker() throws(WireError) -> TypeSettings.Breaker {
-        TypeSettings.Breaker(failures: try varint32("failures"), rest: try varint32("rest of a breaker"))
+        TypeSettings.Breaker(failures: try varint32("failures"), rest: try varint32("circuit breaker cooldown"))
     }
 
     private mutating func typeField() throws(WireError) -> TypeField {
