@@ -49,7 +49,7 @@ import Testing
         cluster.world.nodes[1].leave()
         try cluster.wait(for: "the node to leave") { cluster.world.running.count == 1 }
         try cluster.wait(for: "the node to be unready") {
-            try cluster.request("GET", "/readyz").text.contains("--min-copies")
+            try cluster.request("GET", "/readyz").text.contains("--min-replicas")
         }
         for (path, body) in [
             ("/api/tasks", #"{"task_type": "work"}"#), ("/api/tasks", #"{"task_type": "work", "ordering_key": "k"}"#),

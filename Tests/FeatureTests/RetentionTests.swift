@@ -50,7 +50,7 @@ import Testing
         let cluster = try APICluster { $0.retention.storedValueBytes = 3000 }
         let responses = try (0..<8).map { try cluster.request("POST", "/api/signals/s\($0)?ttl=3", "1") }
         #expect(responses[0].status == 200 && responses[7].status == 503)
-        #expect(responses[7].text.contains("capacity for signals and files"))
+        #expect(responses[7].text.contains("storage for signals and files is full"))
         #expect(try cluster.request("POST", "/api/files", "\"\(String(repeating: "x", count: 900))\"").status == 503)
         try cluster.submit(#""idempotency_key": "k""#)
         cluster.world.run(for: .seconds(4))

@@ -217,7 +217,7 @@ import Testing
         let id = try cluster.post("/api/workflows", #"{"tasks": [\#(steps.joined(separator: ","))]}"#)
         let more = try cluster.request(
             "POST", "/api/workflows/\(id)/tasks", #"{"tasks": [{"ref": "x", "task_type": "work"}]}"#)
-        #expect(more.status == 422 && more.text.contains("1000 steps"), "\(more.text)")
+        #expect(more.status == 422 && more.text.contains("at most 1000 ungrouped steps"), "\(more.text)")
         _ = try cluster.request("DELETE", "/api/workflows/\(id)")
         try cluster.wait(for: id, toBe: "cancelled")
         let end = try #require(try cluster.get(id)["finished_at"].flatMap { Timestamp(rfc3339: $0) })

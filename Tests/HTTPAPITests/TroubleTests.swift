@@ -53,7 +53,10 @@ import Testing
     @Test func aTypeFails() throws {
         #expect(Self.failing(19, of: 19).troubles.isEmpty && Self.failing(2, of: 21).troubles.isEmpty)
         let trouble = try #require(Self.failing(2, of: 20).troubles.first)
-        #expect(trouble.text == "charge: 10 % of its attempts fail, PaymentError: no (shop/pay.py:8 in charge)")
+        #expect(
+            trouble.text
+                == "10% of attempts of type charge are failing; most frequent error: PaymentError: no (shop/pay.py:8 in charge)"
+        )
         #expect(trouble.whose == .code && trouble.version == "shop 42" && trouble.since?.milliseconds == 97 * 60_000)
         #expect(Self.failing(2, of: 20, "ConnectionRefusedError").troubles.map(\.whose) == [.outside])
         #expect(Self.failing(2, of: 20, "timeout").troubles.map(\.whose) == [.code])

@@ -54,7 +54,7 @@ import Testing
         #expect(try !note(at: 2).isShared)
         _ = attendance.enter(try request(process: 1), at: at(3))
         #expect(try note(at: 3).isShared)
-        #expect(WorkerTrouble.shared([try note(at: 3)]).first?.contains("ask for tasks as w") == true)
+        #expect(WorkerTrouble.shared([try note(at: 3)]).first?.contains("use the same name (w)") == true)
         _ = attendance.enter(try request(process: 1), at: at(4))
         #expect(try !note(at: 120).isShared, "nobody has seen the other one for long")
     }
@@ -78,7 +78,7 @@ import Testing
         var hanging = WorkerNote(name: try Self.name("pdf"), taskTypes: ["a"], limit: 4)
         hanging.card = WorkerCard(host: "web-3", slots: 8, stuck: 2)
         let sentence = try #require(WorkerTrouble.hanging([hanging]).first)
-        #expect(sentence.contains("2 of 8 slots of pdf (web-3)"))
+        #expect(sentence.contains("2 of 8 slots on pdf (web-3)"))
         hanging.silence = .seconds(60)
         #expect(WorkerTrouble.hanging([hanging]) == [])
     }

@@ -93,7 +93,8 @@ import Testing
         var samples = SeededGenerator(seed: 5)
         for cause in causes {
             let inspection: Inspection? = Inspection(
-                record: samples.record(), accepter: name, cause: cause, unreadiness: "it drains", head: cause == .next ? nil : samples.task())
+                record: samples.record(), accepter: name, cause: cause, unreadiness: "it drains",
+                head: cause == .next ? nil : samples.task())
             let decoded = try Self.decode(Self.bytes { $0.inspection(inspection) }) { reader throws(WireError) in
                 try reader.inspection()
             }

@@ -24,6 +24,13 @@ public struct DirectAPI: Sendable {
         return copy
     }
 
+    /// A copy that authenticates requests as a server does, for tests.
+    package var requiringTokens: DirectAPI {
+        var copy = self
+        copy.api.gate = TokenGate(api.service, addresses: [], isAlwaysRequired: true, clock: api.clock)
+        return copy
+    }
+
     public func answer(
         _ method: String, _ path: String, _ body: [UInt8], headers given: [String: String] = [:]
     ) async -> (status: Int, body: [UInt8]) {

@@ -88,10 +88,16 @@ package final class APICluster: @unchecked Sendable {
         index.map { world.nodes[$0] } ?? world.running[requests % world.running.count]
     }
 
-    package func request(_ method: String, _ path: String, _ body: String = "", at index: Int? = nil) throws -> Response
-    {
-        guard let api = node(index).api else { throw Failure("the node is down") }
-        let (status, bytes) = try call(at: index) { _ in await api.answer(method, path, Array(body.utf8)) }
+    /// - Parameter token: an API token to authenticate with; nil: the request has full access.
+    package func request(
+        _ method: String, _ path: String, _ body: String = "", at index: Int? = nil, token: String? = nil
+    ) throws -> Response {
+        guard let direct = node(index).api else { throw Failure("the node is down") }
+        let api = token == nil ? direct : direct.requiringTokens
+        let headers = token.map { ["Authorization": "Bearer \($0)"] } ?? [:]
+        let (status, bytes) = try call(at: index) { _ in
+            await api.answer(method, path, Array(body.utf8), headers: headers)
+        }
         return Response(status: status, body: bytes)
     }
 

@@ -25,7 +25,7 @@ import Testing
     @Test func a_new_node_is_ready_once_large_results_have_their_copies() throws {
         let colony = try Self.replacing(isProbed: true)
         func reason() throws -> String? { try colony.ask(at: 3) { [await $0.arrival()] }[0] }
-        #expect(try reason()?.contains("large results have too few copies") == true)
+        #expect(try reason()?.contains("the cluster is re-replicating") == true)
         #expect(try colony.ask(at: 3) { [await $0.unreadiness()] } == [nil], "it takes tasks meanwhile")
         for _ in 0..<60 where try reason() != nil { colony.world.run(for: .seconds(1)) }
         #expect(try reason() == nil)
@@ -35,7 +35,7 @@ import Testing
         #expect(colony.untilWhole())
         #expect(try reason() == nil, "who was ready stays so")
         let warnings = try colony.ask(at: 0) { await $0.cluster().warnings }
-        #expect(!warnings.contains { $0.contains("taken for lost") }, "\(warnings)")
+        #expect(!warnings.contains { $0.contains("considered lost") }, "\(warnings)")
     }
 
     @Test func nobody_waits_while_no_other_node_is_ready() throws {

@@ -64,7 +64,7 @@ import Testing
         colony.world.run(for: .seconds(15))
         let warnings = Self.warnings(colony, at: 1)
         let names = colony.world.nodes.map(\.name.rawValue).joined(separator: ", ")
-        #expect(warnings.count == 1 && warnings[0].hasPrefix("\(names) cannot use the registry"), "\(warnings)")
+        #expect(warnings.count == 1 && warnings[0].hasPrefix("\(names) cannot use Redis"), "\(warnings)")
         #expect(warnings.first?.contains("OOM") == true)
         #expect(Self.metric("apus_registry_connected", colony, at: 1) == 0)
         let report = Self.ask(colony, at: 0) { await $0.cluster() }
@@ -75,7 +75,7 @@ import Testing
         colony.world.run(for: .seconds(12))
         let reason = Self.ask(colony, at: 3) { await $0.unreadiness() } ?? nil
         #expect(
-            reason?.contains("not a member of a cluster yet") == true && reason?.contains("OOM") == true,
+            reason?.contains("has not joined a cluster yet") == true && reason?.contains("OOM") == true,
             "\(reason ?? "")")
         #expect(Self.warnings(colony, at: 3).first == reason)
 
@@ -111,7 +111,7 @@ import Testing
         #expect(shown.recent == [PastFiring(time: missed, outcome: .missed)])
         let warnings = Self.warnings(colony, at: 1)
         #expect(
-            warnings.count == 1 && warnings[0].contains("nightly has not fired at \(missed.rfc3339)"), "\(warnings)")
+            warnings.count == 1 && warnings[0].contains("nightly missed its run at \(missed.rfc3339)"), "\(warnings)")
         #expect((0..<3).reduce(0) { $0 + (Self.metric("apus_schedules_missed", colony, at: $1) ?? 0) } == 1)
         colony.world.run(for: .seconds(600))
         #expect(Self.warnings(colony, at: 1) == [])
@@ -147,8 +147,9 @@ import Testing
             Issue.record("it is told as \(String(describing: look(task.id, at: here)))")
             return
         }
-        #expect(reason.contains("5000 bytes") && holders.allSatisfy { reason.contains($0.rawValue) }, "\(reason)")
-        #expect(Self.warnings(colony, at: here).contains { $0.contains("large results") && $0.contains("alone") })
+        #expect(reason.contains("5000-byte result") && holders.allSatisfy { reason.contains($0.rawValue) }, "\(reason)")
+        #expect(
+            Self.warnings(colony, at: here).contains { $0.contains("large result") && $0.contains("stored only on") })
 
         colony.world.run(for: .seconds(600))
         guard case .found(let lost)? = look(task.id, at: here) else {
@@ -156,7 +157,7 @@ import Testing
             return
         }
         #expect(lost.status == .completed && lost.result == nil && lost.failure?.type == "result_lost")
-        #expect(!Self.warnings(colony, at: here).contains { $0.contains("large results") })
+        #expect(!Self.warnings(colony, at: here).contains { $0.contains("large result") })
         // With its disk one of them brings the result back.
         colony.world.nodes.first { holders.contains($0.name) }?.start()
         #expect(colony.untilWhole())

@@ -29,7 +29,7 @@ import Testing
         switch kind {
         case .notReady:
             for node in world.nodes.dropFirst() { node.pause() }
-            return "waits for a majority of the voters"
+            return "has no quorum"
         case .missingLink:
             var path = PathSettings()
             path.passesDatagrams = true
@@ -38,29 +38,29 @@ import Testing
                 world.network.cut(from: from, to: to)
             }
             world.network.resetConnections(between: 0, and: 1)
-            return "let n1 connect to"
+            return "allow TCP connections from n1 to"
         case .fullDisk:
             world.nodes[0].disk.settings.capacity = world.nodes[0].disk.usedBytes
             var spec = TaskSpec(type: SimulatedHandler.taskType, payload: Array(repeating: 49, count: 100_000))
             spec.delay = 3_600_000
             world.nodes[0].call({ [spec] in await $0.submit([spec]) }) { _ in }
-            return "has no room on its disk"
+            return "is full, so the node rejects new tasks"
         case .slowDisk:
             world.nodes[0].disk.settings.syncLatency = .milliseconds(400)
             colony.submit(1, to: 0)
-            return "a faster disk"
+            return "a faster or dedicated disk"
         case .registry:
             world.redis?.condition = .full
-            return "cannot use the registry"
+            return "cannot use Redis"
         case .hangingWorkers:
             try ask(as: WorkerCard(slots: 4, stuck: 2))
-            return "2 of 4 slots"
+            return "2 stuck handlers"
         case .sharedWorkerName:
             for process: UInt32 in [1, 2] { try ask(as: WorkerCard(process: process)) }
-            return "a name of its own"
+            return "a unique name"
         case .strangers:
             world.nodes[1].intrude(on: world.nodes[0])
-            return "has refused an order"
+            return "rejected an administrative command"
         default: return nil
         }
     }
@@ -83,7 +83,7 @@ import Testing
         }
         func metric() throws -> Metric.Value? {
             let all = try colony.ask(at: 0) { await $0.metrics() }
-            return all.first { $0.name == "apus_concerns" }?.series.first { $0.labels.first?.value == kind.rawValue }?
+            return all.first { $0.name == "apus_warnings" }?.series.first { $0.labels.first?.value == kind.rawValue }?
                 .value
         }
         let looked = node.look { $0.context.colleagues.queue.onLoop { $0.findings.map(\.0) } }
@@ -98,13 +98,22 @@ import Testing
         }
         #expect(isLogged())
         let warnings = try colony.ask(at: 0) { await $0.cluster().warnings }
-        #expect(warnings.contains { $0.contains(words ?? planted.text) }, "\(warnings)")
+        if kind.isApplicationProblem {
+            #expect(warnings.isEmpty)
+            // An alert is derived from the tasks and workers themselves, so a planted problem has none.
+            if let words {
+                let alerts = try colony.ask(at: 0) { await $0.troubles().troubles.map(\.text) }
+                #expect(alerts.count { $0.contains(words) } == 1, "\(alerts)")
+            }
+        } else {
+            #expect(warnings.contains { $0.contains(words ?? planted.text) }, "\(warnings)")
+        }
         #expect(try [nil, .number(0)].contains(metric()) == false)
 
         guard words == nil else { return }
         plant([])
         colony.world.run(for: Limits.concernInterval * 2)
-        #expect(try isLogged("this is over") && metric() == .number(0))
+        #expect(try isLogged("warning cleared") && metric() == .number(0))
     }
 
     @Test(arguments: Concern.Kind.allCases) func it_raises_an_alert(_ kind: Concern.Kind) throws {
@@ -113,7 +122,7 @@ import Testing
         let rules = try String(contentsOf: file, encoding: .utf8).split(separator: "\n").filter {
             $0.contains("expr: ")
         }
-        let common = try #require(rules.first { $0.contains("apus_concerns{kind!~") })
+        let common = try #require(rules.first { $0.contains("apus_warnings{kind!~") })
         guard common.split(separator: "\"")[1].split(separator: "|").contains("\(kind.rawValue)") else { return }
         let metric = try #require(Self.ownAlerts[kind], "it is left out of ApusConcern, and has no alert of its own")
         #expect(rules.contains { $0.contains(metric) })

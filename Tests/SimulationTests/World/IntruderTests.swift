@@ -18,7 +18,7 @@ import Testing
         }
         #expect(colony.world.nodes.allSatisfy { $0.life == .up })
         #expect(colony.isWhole)
-        let refusals = lines.withLock { $0.filter { $0.contains("a stranger was refused") } }
+        let refusals = lines.withLock { $0.filter { $0.contains("rejected a members-only message") } }
         #expect(refusals.count == 1)
         #expect(refusals.allSatisfy { $0.contains("intruder@") && $0.contains("tag=order") })
     }

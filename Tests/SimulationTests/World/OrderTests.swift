@@ -168,7 +168,7 @@ import Testing
         }
         let names = [0, 2].compactMap { colony.world.nodes[$0].identity?.name }
         #expect(story.explanation.reason == .behind && story.explanation.ahead == 12)
-        #expect(story.explanation.detail.hasSuffix("come first: 9 of \(names[0]), 3 of \(names[1])"))
+        #expect(story.explanation.detail.hasSuffix("of the same type (9 on \(names[0]), 3 on \(names[1]))."))
         for _ in 0..<12 { #expect(try Self.lease(colony, at: 1).first?.lease.attempt.id != task.id) }
         #expect(try Self.lease(colony, at: 1).first?.lease.attempt.id == task.id)
     }

@@ -59,7 +59,7 @@ import Testing
             return await node.call(status, (), at: other, within: .seconds(2))
         }
         #expect(answer == .failure(.timedOut(sent: true)))
-        let refusals = lines.withLock { $0.filter { $0.hasPrefix("answer refused") } }
+        let refusals = lines.withLock { $0.filter { $0.hasPrefix("cannot decode a response") } }
         #expect(refusals.count == 1)
         #expect(refusals.allSatisfy { $0.contains("from=\(other)@") && $0.contains("to=status") })
     }

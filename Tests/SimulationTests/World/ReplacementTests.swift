@@ -134,7 +134,7 @@ import Testing
         guard case .refused(let reason)? = told.outcome else {
             return #expect(Bool(false), "\(String(describing: told.outcome))")
         }
-        #expect(reason.contains("answers at"))
+        #expect(reason.contains("responds at"))
     }
 
     @Test func a_new_node_joins_those_that_run_though_the_registry_was_emptied() throws {

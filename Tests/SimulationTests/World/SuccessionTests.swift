@@ -46,7 +46,7 @@ import Testing
             #expect(isReady, "each node has a ledger of its own, round \(round)")
         }
         #expect(try #require(view()).ledgers.count <= 3 + 2 + 1, "three nodes, and those that are spare")
-        #expect(told.reasons.contains { $0.contains("goes on with that of n") }, "\(told.reasons)")
+        #expect(told.reasons.contains { $0.contains("the ledger of former member n") }, "\(told.reasons)")
         colony.world.run(for: .seconds(5))
         let statuses = colony.statuses(at: 0)
         #expect(colony.accepted.count == 16)

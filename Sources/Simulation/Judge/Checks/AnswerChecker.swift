@@ -196,9 +196,33 @@ final class AnswerChecker: @unchecked Sendable {
             }
             run = transition.run
         }
+        if let problem = blockerProblem(story) {
+            return Violation(.impossibleOutcome, "node \(node) explains \(id) wrongly: \(problem)", at: world.now)
+        }
         return submissions.tell(
             id, run: story.task.run, isCommitted: story.task.status.isFinal, priority: story.task.spec.priority,
             asked: asked, at: world.now)
+    }
+
+    /// An explanation names its blocker in `blockers` and in `detail`, and the blocker is related to the task.
+    private func blockerProblem(_ story: TaskStory) -> String? {
+        let (task, why) = (story.task, story.explanation)
+        switch why.reason {
+        case .order:
+            guard let head = why.blockers.first?.id, head != task.id, why.blockers.count == 1 else {
+                return "it names no other task as the head of the ordering key"
+            }
+            if let known = submissions[head], let key = known.task.spec.orderingKey, key != task.spec.orderingKey {
+                return "\(head) has the ordering key \(key)"
+            }
+        case .dependencies:
+            guard !why.waitsFor.isEmpty else { return nil }
+            if why.blockers.isEmpty { return "it names no dependency" }
+        case .queuePaused, .rateLimit, .concurrency, .typeLimit, .breakerOpen:
+            return why.blockers.map(\.name) == [why.reason.rawValue] ? nil : "it does not name the limit"
+        default: return nil
+        }
+        return why.blockers.first.flatMap { why.detail.contains($0.text) ? nil : "the detail omits \($0.text)" }
     }
 
     private func judgePast(of id: TaskID, at time: Instant, _ lookup: Result<EarlierLookup, Untold>, by node: Int)

@@ -1,0 +1,129 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulation
+
+/// Alerts, and how they relate to the health of the cluster.
+@Suite struct AlertTests {
+    /// The names of all alerts. Also checks that none of them makes the cluster degraded.
+    private func alerts(of cluster: APICluster) throws -> [String] {
+        let status = try cluster.request("GET", "/api/cluster")
+        #expect(status["status"] == "healthy" && status["warnings"] == "[]", "\(status["warnings"] ?? "")")
+        let response = try cluster.request("GET", "/api/alerts")
+        return (0..<20).compactMap { response["alerts.\($0).name"] }
+    }
+
+    @Test func aStalledKeyIsReportedUntilItsHeadIsCancelled() throws {
+        let cluster = try APICluster(nodes: 3)
+        let tasks = try cluster.blockKey("shop-7", waiting: 2)
+        cluster.world.run(for: Limits.stalledKeyAge - .seconds(10))
+        #expect(try alerts(of: cluster).isEmpty)
+        cluster.world.run(for: .seconds(20))
+        #expect(try alerts(of: cluster) == ["stalled_key"])
+        let response = try cluster.request("GET", "/api/alerts")
+        #expect(response["alerts.0.task_id"] == tasks[0] && response["alerts.0.ordering_key"] == "shop-7")
+        #expect(response["alerts.0.cause"] == "code" && response["alerts.0.whose"] == nil)
+        #expect(response["alerts.0.text"]?.contains("PaymentError: card expired); 2 tasks waiting") == true)
+        #expect(try cluster.request("GET", "/api/troubles")["troubles.0.whose"] == "code")
+
+        let owner = try cluster.get(tasks[0])["node"]
+        try cluster.restart(try #require(cluster.world.nodes.firstIndex { $0.name.rawValue == owner }))
+        try cluster.wait(for: "the alert after a failover") {
+            try cluster.request("GET", "/api/alerts").text.contains(#""task_id":"\#(tasks[0])""#)
+        }
+
+        // The backlog is old, but the next task has only just failed.
+        _ = try cluster.request("DELETE", "/api/tasks/\(tasks[0])")
+        #expect(try !cluster.request("GET", "/api/alerts").text.contains("stalled_key"))
+        try cluster.failNextTask()
+        #expect(try !cluster.request("GET", "/api/alerts").text.contains("stalled_key"))
+    }
+
+    @Test func onlyTheOldestStalledKeysAreListed() throws {
+        let cluster = try APICluster()
+        for key in 0..<Limits.stalledKeys + 2 {
+            try cluster.submit(#""ordering_key": "k\#(key)", "delay": 3600"#)
+            try cluster.submit(#""ordering_key": "k\#(key)""#)
+            cluster.world.run(for: .seconds(1))
+        }
+        // Its second task is not due, so nothing is blocked.
+        for _ in 0..<2 { try cluster.submit(#""ordering_key": "later", "delay": 3600"#) }
+        cluster.world.run(for: Limits.stalledKeyAge + .seconds(1))
+        #expect(try alerts(of: cluster) == Array(repeating: "stalled_key", count: Limits.stalledKeys))
+        let response = try cluster.request("GET", "/api/alerts")
+        #expect(response["alerts.0.ordering_key"] == "k0")
+        #expect(response["alerts.9.text"]?.hasSuffix("(2 more stalled keys not listed)") == true)
+    }
+
+    @Test func aTypeWithoutAWorkerIsOneAlert() throws {
+        let cluster = try APICluster()
+        #expect(try cluster.call { await $0.declare(["invoice"]) })
+        try cluster.post("/api/tasks", #"{"task_type": "invoice"}"#)
+        cluster.world.run(for: .seconds(320))
+        #expect(try alerts(of: cluster) == ["unserved"])
+        let text = try cluster.request("GET", "/api/alerts")["alerts.0.text"]
+        #expect(text == "no worker for type invoice in queue default; 1 task waiting")
+    }
+
+    @Test func anOpenBreakerIsOneAlert() throws {
+        let cluster = try APICluster()
+        _ = try cluster.openBreaker()
+        #expect(try alerts(of: cluster) == ["breaker_open"])
+    }
+
+    @Test func stuckHandlersAndSharedNamesAreOneAlertEach() throws {
+        let cluster = try APICluster()
+        for process: UInt32 in [1, 2, 1] {
+            var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
+            request.card = WorkerCard(process: process, slots: 4, stuck: 2)
+            _ = try cluster.call { [request] in await $0.lease(request) }
+        }
+        #expect(try alerts(of: cluster) == ["stuck", "shared_worker_name"])
+    }
+
+    @Test func renamedMetricsKeepTheirReleasedNames() throws {
+        let text = try APICluster().request("GET", "/metrics").text
+        #expect(text.contains("\napus_quorum_reachable 1\n") && text.contains("\napus_reaches_majority 1\n"))
+        #expect(text.contains("# HELP apus_concerns Deprecated: use apus_warnings. "))
+        #expect(text.split(separator: "\n").count { $0.contains("Deprecated: use") } == 9)
+    }
+}
+
+/// The finish-time filters and retry tracking of dead letters.
+@Suite struct DeadLetterSelectionTests {
+    private let cluster: APICluster
+    private var letters: [TaskID] = []
+
+    init() throws {
+        cluster = try APICluster(nodes: 3)
+        for _ in 0..<3 {
+            let id = TaskID(try cluster.submit())
+            letters.append(try #require(id))
+            try cluster.failNextTask(isRetryable: false)
+            cluster.world.run(for: .seconds(2))
+        }
+    }
+
+    @Test func aPurgeTakesOnlyTheFailuresInItsTimeRange() throws {
+        let times = try letters.map { id in try cluster.call { try? await $0.task(id, wait: nil).get().finishedAt } }
+        var purge = DeadLetterChange(isPurge: true)
+        (purge.endedSince, purge.endedBefore) = (times[1], times[2])
+        #expect(try cluster.call { [purge] in await $0.changeDeadLetters(purge) }.done == 1)
+        let left = try cluster.call { await $0.tasks(TaskQuery(statuses: [.failed])) }.tasks.map(\.id)
+        #expect(left == [letters[2], letters[0]])
+    }
+
+    @Test func aRetryByIDCountsTasksThatFinishBeforeAndAfterItIsTracked() throws {
+        try cluster.post("/api/tasks/\(letters[0])/retry")
+        try cluster.work()
+        try cluster.post("/api/tasks/\(letters[1])/retry")
+        let retry = try #require(try cluster.call { [letters] in await $0.trackRetry(of: Array(letters.prefix(2))) })
+        var outcome = try cluster.request("GET", "/api/dead-letters/retries/\(retry)")
+        #expect([outcome["completed"], outcome["open"], outcome["unknown"]] == ["1", "1", "0"])
+        try cluster.failNextTask(isRetryable: false)
+        outcome = try cluster.request("GET", "/api/dead-letters/retries/\(retry)")
+        #expect([outcome["completed"], outcome["failed"], outcome["open"]] == ["1", "1", "0"])
+    }
+}
