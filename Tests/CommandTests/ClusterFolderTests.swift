@@ -53,7 +53,7 @@ struct ClusterFolderTests {
         state.update(node)
         let arguments = try LocalNodes(home: home).arguments(of: node, in: state)
         let verb = try NodeVerb.parse(Array(arguments.dropFirst()))
-        let settings = try NodeSettings(SettingSources(flags: verb.flags), processors: 1)
+        let settings = try NodeSettings(SettingSources(flags: verb.flags, aliases: verb.aliasFlags), processors: 1)
         #expect(arguments[0] == "node")
         #expect(settings.name.rawValue == "node-2" && settings.cluster == "here")
         #expect(settings.http.port == 8001 && settings.peer.port == 9001 && settings.gossip.port == 9001)
@@ -73,7 +73,7 @@ struct ClusterFolderTests {
         state.update(ClusterState.Node(index: 1, httpPort: 8000, peerPort: 9000))
         state.update(ClusterState.Node(index: 3, httpPort: 8002, peerPort: 9002))
         let failure = #expect(throws: CommandFailure.self) { try home.require(2, in: state) }
-        #expect(failure?.message == "there is no node 2; there are: 1, 3")
+        #expect(failure?.message == "node-2 does not exist; the local cluster has node-1, node-3")
     }
 
     @Test func oneVerbAtATime() async throws {

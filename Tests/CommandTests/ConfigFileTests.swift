@@ -28,7 +28,7 @@ import Testing
     @Test(arguments: [
         ("data = \"/a", "closing quote"), ("data = \"/a\"/b", "only a comment"), ("data = “/a”", "typographic quote"),
         ("export data=/a", "write `data = VALUE`"), ("APUS_MAX_QUEUED=1", "write `max-queued = VALUE`"),
-        ("registry: redis://:secret@h?ca=x", "use `=` instead of `:`"), ("[node]", "no sections"),
+        ("registry: redis://:secret@h?ca=x", "use `=` instead of `:`"), ("[node]", "sections are not supported"),
         ("data = $HOME/a", "`$HOME` are not expanded"), ("data = \"${HOME}/a\"", "not expanded"),
         ("data = ~bob/a", "~USER"),
         ("data = /a;", "unexpected `;`"), ("data = /a# ssd", "unexpected `# `"), ("data = /a // ssd", "unexpected"),
@@ -58,7 +58,7 @@ import Testing
         #expect(read("data = " + literal).problems == [])
         try Data().write(to: URL(filePath: literal + below + "/node"))
         let problem = try #require(read("data = " + literal).problems.first)
-        #expect(problem.hasPrefix("apus.conf:1: ") && problem.contains("holds a journal"))
+        #expect(problem.hasPrefix("apus.conf:1: ") && problem.contains("contains a journal"))
         let kept = read(String(problem[try #require(problem.firstRange(of: "data = '")).lowerBound...]))
         #expect(kept.problems == [] && kept.values[.data]?.text == literal)
         #expect(read("data = " + literal, flags: [.data: folder.path]).problems == [])

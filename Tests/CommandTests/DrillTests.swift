@@ -116,7 +116,7 @@ struct DrillTests {
         let report = DrillReport(record)
         #expect(report.recoveries == [.milliseconds(130)])
         #expect((report.kills, report.pauses) == (2, 1))
-        #expect(report.lines(terminal: .plain)[1].hasSuffix("after 0.13 s, at worst 0.13 s (1 of 2 kills)"))
+        #expect(report.lines(terminal: .plain)[1] == "Failover time: p50 0.13s, max 0.13s (measured for 1 of 2 kills)")
     }
 
     /// One urgent task was done before the kill (2), and says nothing of the takeover.
@@ -130,9 +130,9 @@ struct DrillTests {
         ]
         #expect(
             DrillReport(record).lines(terminal: .plain).prefix(4) == [
-                "passed: 3 of 3 completed, none lost, none with two outcomes",
-                "work of a killed node went on after 0.14 s, at worst 0.14 s (1 of 1 kills)",
-                "its oldest task began after 16.00 s, at worst 16.00 s: what has waited longer comes first", "",
+                "PASSED: 3 of 3 tasks completed, 0 lost, 0 with conflicting results",
+                "Failover time: p50 0.14s, max 0.14s (measured for 1 of 1 kill)",
+                "Including the wait behind older tasks: p50 16.00s, max 16.00s", "",
             ])
     }
 
@@ -144,11 +144,19 @@ struct DrillTests {
         record.ended = ["node-2"]
         let lines = DrillReport(record).lines(terminal: .plain)
         #expect(
-            lines[0] == "failed: 1 of 12345 completed, 12343 lost, none with two outcomes; a node has ended by itself")
-        #expect(lines[5] == "accepted           12345   and 12 refused, 40 found nobody there, 3 without an answer")
-        #expect(lines[7].hasPrefix("lost               12343   0190"))
-        #expect(lines.contains("ended by themselves, see their logs: node-2"))
-        for line in lines where !line.hasPrefix("lost") { #expect(line.count <= 100, "\(line)") }
+            lines[0]
+                == "FAILED: 1 of 12345 tasks completed, 12343 lost, 0 with conflicting results; a node exited unexpectedly"
+        )
+        #expect(
+            lines[5]
+                == "Accepted               12345   (other submissions: 12 rejected, 40 failed to connect, 3 without a response)"
+        )
+        #expect(lines[7].hasPrefix("Lost                   12343   0190"))
+        #expect(lines.contains("Exited unexpectedly (see the logs): node-2"))
+        for line in lines where !line.hasPrefix("Lost") { #expect(line.count <= 110, "\(line)") }
+        let document = DrillDocument(DrillReport(record), seed: 7)
+        #expect(!document.passed && document.lost.count == 12_343 && document.otherStatuses == ["expired": 1])
+        #expect(document.failedSubmissions == ["rejected": 12, "connection_failed": 40, "no_response": 3])
     }
 
     @Test func runsAreReadLineByLine() throws {
@@ -188,15 +196,6 @@ struct DrillTests {
         #expect((250...350).contains(kills))
         let none = plan.next(running: [])
         #expect(none == nil)
-    }
-
-    @Test(
-        arguments: [
-            ("60s", Duration.seconds(60)), ("2m", .seconds(120)), ("500ms", .milliseconds(500)), ("1h", .seconds(3600)),
-            ("7", .seconds(7)), ("", nil), ("s", nil), ("-1s", nil), ("1.5s", nil), ("1d", nil), ("4294967296s", nil),
-        ] as [(String, Duration?)])
-    func durationsAreRead(text: String, duration: Duration?) {
-        #expect(Duration(argument: text) == duration)
     }
 }
 

@@ -40,7 +40,7 @@ struct JournalVerbTests {
     @Test func aNodeThatRunsKeepsItsJournal() throws {
         try withFolder { path in
             let lock = try DirectoryLock(path)
-            #expect(failure(path) == "\(path) is in use by process \(getpid()): stop that node first")
+            #expect(failure(path) == "\(path) is in use by process \(getpid()); stop that node first")
             lock.release()
             #expect(failure(path) == "")
         }
@@ -48,11 +48,21 @@ struct JournalVerbTests {
 
     @Test func anotherFolderIsLeftAsItIs() throws {
         let folder = try TemporaryFolder()
-        #expect(failure(folder.path).contains("is not the data folder of a node"))
+        #expect(failure(folder.path).contains("is not the data directory of a node"))
         #expect(try FileManager.default.contentsOfDirectory(atPath: folder.path).isEmpty, "not even a lock is left")
         try "something else".write(toFile: folder.path + "/node", atomically: true, encoding: .utf8)
-        #expect(failure(folder.path).contains("is not one of Apus"))
+        #expect(failure(folder.path).contains("was not written by Apus"))
         #expect(failure(folder.path + "/none").contains("none"))
+    }
+
+    @Test func jsonReportsADamagedJournal() throws {
+        try withFolder { path in
+            try Data(repeating: 7, count: 4096).write(to: URL(filePath: path + "/journal-0000000000000001"))
+            let folder = try JournalFolder(path)
+            defer { folder.lock.release() }
+            let document = JournalDocument(try folder.inspect(), unreadable: [], in: folder)
+            #expect(document.node == "node-2" && !document.intact && document.problems.count == 1)
+        }
     }
 
     @Test func onlyWhoSaysYesMovesAJournal() throws {

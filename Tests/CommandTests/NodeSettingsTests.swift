@@ -40,7 +40,7 @@ struct NodeSettingsTests {
             problems(flags: [.clusterKey: key.line]) + problems(environment: ["APUS_CLUSTER_KEY": key.line + "x"])
             + problems(flags: [.clusterKey: "/nowhere"])
         #expect(told.count == 3)
-        for (problem, words) in zip(told, ["every user of the machine", "damaged key in line 1", "No such file"]) {
+        for (problem, words) in zip(told, ["every user of this machine", "mistyped key on line 1", "No such file"]) {
             #expect(problem.contains(words))
         }
         #expect(!(told + taken.shown.map(\.value)).contains { $0.contains(ClusterKey.prefix) })
@@ -55,7 +55,8 @@ struct NodeSettingsTests {
         let file = work + "/apus-key-\(key.id)"
         try key.line.write(toFile: file, atomically: true, encoding: .utf8)
         defer { unlink(file) }
-        #expect(problems(flags: [.clusterKey: file, .work: work]).first?.contains("is in the work folder") == true)
+        #expect(
+            problems(flags: [.clusterKey: file, .work: work]).first?.contains("is inside the work directory") == true)
     }
 
     @Test(
@@ -134,7 +135,8 @@ struct NodeSettingsTests {
         ])
         #expect(settings.publicURL.map(\.description) == ["https://queue.example.com", "http://10.0.0.1:8080"])
         #expect(
-            problems(flags: [.publicURL: "queue.example.com"]).first?.contains("http://HOST or https://HOST") == true)
+            problems(flags: [.publicURL: "queue.example.com"]).first?.contains(
+                "https://HOST[:PORT] or http://HOST[:PORT]") == true)
     }
 
     @Test(arguments: [
@@ -168,8 +170,10 @@ struct NodeSettingsTests {
         #expect(try settings(flags: [.queues: "mail, reports"]).queues == ["mail", "reports"])
         #expect(try settings(flags: [.queues: names(100)]).queues.count == 100)
         #expect(
-            problems(flags: [.queues: names(101)]) == ["--queues names 101 queues: a node takes all, or 100 at most"])
-        #expect(problems(flags: [.queues: "mail,Big Jobs"]).first?.contains("names of queues") == true)
+            problems(flags: [.queues: names(101)]) == [
+                "--queues lists 101 queues; list at most 100, or omit it to run all queues"
+            ])
+        #expect(problems(flags: [.queues: "mail,Big Jobs"]).first?.contains("queue names") == true)
     }
 
     @Test func whatHasToBeSafeIsSafeByDefault() throws {
@@ -180,19 +184,19 @@ struct NodeSettingsTests {
     }
 
     @Test(arguments: [
-        (NodeSetting.name, "Node 1", "--name: `Node 1` is not a name"),
-        (.name, "", "is not a name"),
-        (.http, "8000", "HOST:PORT"),
-        (.http, "example.com:8000", "numeric host"),
-        (.http, "127.0.0.1:0", "HOST:PORT"),
-        (.peer, "127.0.0.1:70000", "HOST:PORT"),
-        (.advertise, "example.com", "numeric address"),
-        (.advertise, "0.0.0.0", "no address that others can connect to"),
+        (NodeSetting.name, "Node 1", "--name: invalid value `Node 1`; expected a name"),
+        (.name, "", "expected a name"),
+        (.http, "8000", "IP:PORT"),
+        (.http, "example.com:8000", "IP:PORT"),
+        (.http, "127.0.0.1:0", "IP:PORT"),
+        (.peer, "127.0.0.1:70000", "IP:PORT"),
+        (.advertise, "example.com", "an IP address"),
+        (.advertise, "0.0.0.0", "is a wildcard address"),
         (.data, "", "a path"),
         (.registry, "http://127.0.0.1:6379", "expected redis://"),
-        (.seeds, "a:1,,b", "a list of HOST:PORT"),
-        (.seeds, "a:0", "a list of HOST:PORT"),
-        (.cluster, "a/b", "1 to 63 of a-z"),
+        (.seeds, "a:1,,b", "list of HOST:PORT addresses"),
+        (.seeds, "a:0", "list of HOST:PORT addresses"),
+        (.cluster, "a/b", "1 to 63 characters from a-z"),
         (.slots, "0", "1 to 1024"),
         (.slots, "1025", "1 to 1024"),
         (.slots, "four", "1 to 1024"),
@@ -201,10 +205,10 @@ struct NodeSettingsTests {
         (.copies, "0", "1 to 5"),
         (.copies, "6", "1 to 5"),
         (.logLevel, "loud", "one of trace, debug, info"),
-        (.http, "127.0.0.1:9000", "two listeners need two ports"),
-        (.peer, "0.0.0.0:9000", "say --advertise HOST too"),
-        (.gossip, "[::]:9000", "say --advertise HOST too"),
-        (.smtp, "smtp://mail.example?ca=/nowhere.pem", "\"/nowhere.pem\" of `ca` cannot be read"),
+        (.http, "127.0.0.1:9000", "use different ports"),
+        (.peer, "0.0.0.0:9000", "add --advertise IP"),
+        (.gossip, "[::]:9000", "add --advertise IP"),
+        (.smtp, "smtp://mail.example?ca=/nowhere.pem", "cannot read the `ca` file `/nowhere.pem`"),
     ])
     func aWrongValueIsRefusedWithWhatWasExpected(setting: NodeSetting, value: String, part: String) {
         let problems = problems(flags: [setting: value])
@@ -213,11 +217,11 @@ struct NodeSettingsTests {
     }
 
     @Test(arguments: [
-        ("slot = 4", "apus.conf:1: there is no setting `slot`; did you mean `slots`?"),
-        ("\nmax-queud = 4", "apus.conf:2: there is no setting `max-queud`; did you mean `max-queued`?"),
+        ("slot = 4", "apus.conf:1: unknown setting `slot`; did you mean `slots`?"),
+        ("\nmax-queud = 4", "apus.conf:2: unknown setting `max-queud`; did you mean `max-queued`?"),
         ("slots 4", "apus.conf:1: expected `key = value`, found `slots 4`"),
-        ("slots = 4\nslots = 5", "apus.conf:2: `slots` was already set in line 1"),
-        ("slots = x", "apus.conf:1: `x` is not a number from 1 to 1024"),
+        ("slots = 4\nslots = 5", "apus.conf:2: `slots` is already set on line 1"),
+        ("slots = x", "apus.conf:1: invalid value `x` for `slots`; expected a number from 1 to 1024"),
     ])
     func aWrongLineIsRefusedWithItsPlace(text: String, problem: String) {
         #expect(problems(file: text) == [problem])
@@ -232,8 +236,8 @@ struct NodeSettingsTests {
         #expect(problems(file: (lines + ["slot = 4"]).joined(separator: end)).first?.hasPrefix("apus.conf:5:") == true)
     }
 
-    @Test func anUnknownNameThatIsNearNothingListsWhatThereIs() {
-        #expect(problems(file: "colour = red").first?.contains("known are: name, http, peer") == true)
+    @Test func anUnknownNameThatIsNearNothingPointsToTheHelp() {
+        #expect(problems(file: "colour = red").first?.hasSuffix("see `apus node --help`") == true)
     }
 
     /// Kubernetes sets some for a service that is called `apus`, whatever its pods make of them.
@@ -245,7 +249,7 @@ struct NodeSettingsTests {
         ]
         #expect(
             SettingSources(environment: environment).warnings == [
-                "there is no setting `APUS_SLTS` (environment); did you mean `APUS_SLOTS`?"
+                "ignoring unknown environment variable `APUS_SLTS`; did you mean `APUS_SLOTS`?"
             ])
         #expect(problems(environment: environment).isEmpty)
         #expect(problems(environment: ["APUS_HOME": "/tmp", "APUS_URL": "x", "PATH": "/bin", "SLOTS": "0"]).isEmpty)
@@ -275,7 +279,7 @@ struct NodeSettingsTests {
     }
 
     @Test(arguments: [
-        ("slts", "slots"), ("cluser", "cluster"), ("HTTP", "http"), ("on_split", "on-split"), ("zzzzzz", nil),
+        ("slts", "slots"), ("cluser", "cluster"), ("HTTP", "http"), ("on_partition", "on-partition"), ("zzzzzz", nil),
     ])
     func theNearestNameIsFound(name: String, expected: String?) {
         #expect(nearestName(to: name, among: NodeSetting.allCases.map(\.key)) == expected)

@@ -31,10 +31,10 @@ struct PortsTests {
     @Test func aPortWithAListenerIsTakenAndItsHolderIsNamed() throws {
         let holder = try Holder(SOCK_STREAM)
         #expect(!Ports.isFree(holder.port))
-        #expect(Ports.holder(of: holder.port)?.hasSuffix("(process \(getpid()))") == true)
+        #expect(Ports.holder(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true)
         let failure = #expect(throws: CommandFailure.self) { try requireFree(holder.port, for: "node-2") }
         let message = failure?.message ?? ""
-        for part in ["port \(holder.port)", "node-2", "process \(getpid())", "--ports auto"] {
+        for part in ["port \(holder.port)", "node-2", "PID \(getpid())", "--ports auto"] {
             #expect(message.contains(part), "\(message)")
         }
         withExtendedLifetime(holder) {}
@@ -43,7 +43,7 @@ struct PortsTests {
     /// The kernel's table of them is longer than what one read returns.
     @Test func theHoldersOfManyPortsAreFound() throws {
         let holders = try (1...60).map { _ in try Holder(SOCK_STREAM) }
-        for holder in holders { #expect(Ports.holder(of: holder.port)?.hasSuffix("(process \(getpid()))") == true) }
+        for holder in holders { #expect(Ports.holder(of: holder.port)?.hasSuffix("(PID \(getpid()))") == true) }
         withExtendedLifetime(holders) {}
     }
 
@@ -76,7 +76,7 @@ struct PortsTests {
         let holder = try Holder(SOCK_STREAM)
         let choice = PortChoice.fixed(from: holder.port - 1)
         let failure = #expect(throws: CommandFailure.self) { try choice.httpPort(index: 2, taken: []) }
-        #expect(failure?.message.contains("port \(holder.port), meant for node-2, is taken") == true)
+        #expect(failure?.message.contains("port \(holder.port) for node-2 is in use") == true)
         let automatic = try PortChoice.automatic.httpPort(index: 2, taken: [8000])
         #expect(automatic > 8000)
         withExtendedLifetime(holder) {}

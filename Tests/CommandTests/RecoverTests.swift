@@ -22,26 +22,30 @@ struct RecoverTests {
 
     @Test func whatIsMissingIsToldWithWhatItCosts() throws {
         let lines = RecoveryText(report: try report(needed: true)).lines
-        #expect(lines[0].hasPrefix("node-1, in view 12: 1 of 3 voters are there, 2 are needed"))
-        #expect(lines[1] == "  missing: node-2")
-        #expect(lines[2] == "  missing: node-3 (it is here, with another disk than the one that voted)")
-        #expect(lines.contains("  goes on with tasks that node-1 took (ledger 1): 1 of 2 copies, at node-1"))
+        #expect(lines[0] == "node-1 reports 1 of 3 voting nodes reachable, 2 needed for a quorum.")
+        #expect(lines[1] == "  Missing: node-2")
+        #expect(lines[2] == "  Missing: node-3 (running, but without its original data directory)")
+        #expect(
+            lines.contains("  Would keep: tasks submitted to node-1 (ledger 1), 1 of 2 replicas reachable (node-1)"))
         #expect(
             lines.contains(
-                "  gives up tasks that node-3 took (ledger 3): no copy is here; there were 2, at node-3, node-2"))
-        #expect(lines.last == "`apus recover --yes` goes on without them.")
+                "  Would abandon: tasks submitted to node-3 (ledger 3), no replica reachable (stored on node-3, node-2)"
+            ))
+        #expect(lines.last == "To continue without them, run `apus recover --yes`.")
     }
 
     @Test func whatWasDoneIsTold() throws {
         let lines = RecoveryText(report: try report(needed: true, forced: "1500012")).done
-        #expect(lines[0] == "node-1 has begun view 1500012 without what is missing")
-        #expect(lines.count == 3 && lines[2].hasPrefix("  gave up tasks that node-3 took"))
+        #expect(lines[0] == "Recovered: node-1 continues without the missing nodes (membership view 1500012).")
+        #expect(lines.count == 3 && lines[2].hasPrefix("  Abandoned: tasks submitted to node-3"))
     }
 
     @Test func withAMajorityThereIsNothingToDo() throws {
         let lines = RecoveryText(report: try report(needed: false)).healthy
-        #expect(lines[0].hasPrefix("nothing to recover: 1 of 3 voters"))
+        #expect(lines[0].hasPrefix("No recovery is needed: 1 of 3 voting nodes"))
         #expect(
-            lines[1] == "  wait: tasks that node-3 took (ledger 3): no copy is here; there were 2, at node-3, node-2")
+            lines[1]
+                == "  Unavailable: tasks submitted to node-3 (ledger 3), no replica reachable (stored on node-3, node-2)"
+        )
     }
 }

@@ -34,14 +34,14 @@ import Testing
         {
             #expect(problems([setting: try write(text, to: "file", size: limit)]) == [])
             let above = problems([setting: try write(text, to: "file", size: limit + 1)])
-            #expect(above.count == 1 && above[0].contains("more than 65536 bytes"), "\(above)")
+            #expect(above.count == 1 && above[0].contains("larger than 65536 bytes"), "\(above)")
         }
         // Its mistake shows that it was read, and keeps a node from starting.
         let at = try NodeVerb.parse(["--config", try write("slots = 0", to: "at", size: limit)])
         await #expect(throws: SettingsError.self) { try await at.run() }
         let above = try NodeVerb.parse(["--config", try write("slots = 0", to: "above", size: limit + 1)])
         let failure = await #expect(throws: CommandFailure.self) { try await above.run() }
-        #expect(failure?.code == 78 && failure?.message.contains("more than 65536 bytes") == true)
+        #expect(failure?.code == 78 && failure?.message.contains("larger than 65536 bytes") == true)
     }
 
     @Test func nothingConfidentialLiesInTheWorkFolder() throws {
@@ -56,7 +56,8 @@ import Testing
         ]
         for (setting, value) in inside {
             let problems = problems([setting: value, .work: work])
-            #expect(problems.count == 1 && problems[0].contains("is in the work folder"), "\(setting): \(problems)")
+            #expect(
+                problems.count == 1 && problems[0].contains("is inside the work directory"), "\(setting): \(problems)")
         }
         #expect(problems([.data: work + "-not", .work: work]) == [])
         let sources = SettingSources(file: (work + "/node.conf", "work = " + work))
@@ -65,13 +66,14 @@ import Testing
     }
 
     @Test func aFolderOfSecretsHasRulesAndLiesOutsideOfTheWorkFolder() throws {
-        #expect(problems([.secrets: folder.path]).first?.contains("there is no file \(folder.path)/allow") == true)
+        #expect(problems([.secrets: folder.path]).first?.contains("\(folder.path)/allow not found") == true)
         _ = try write("relay = mail", to: "allow")
         #expect(problems([.secrets: folder.path]).first?.contains("/allow, line 1: expected") == true)
         _ = try write("relay = email", to: "allow", size: 64 << 10)
         #expect(problems([.secrets: folder.path, .work: folder.path + "/work"]) == [])
-        #expect(problems([.secrets: folder.path, .work: folder.path + "/.."]).first?.contains("work folder") == true)
+        #expect(
+            problems([.secrets: folder.path, .work: folder.path + "/.."]).first?.contains("work directory") == true)
         _ = try write("relay = email", to: "allow", size: 64 << 10 + 1)
-        #expect(problems([.secrets: folder.path]).first?.contains("more than 65536 bytes") == true)
+        #expect(problems([.secrets: folder.path]).first?.contains("larger than 65536 bytes") == true)
     }
 }

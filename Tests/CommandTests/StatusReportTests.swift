@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusPrimitives
 import Foundation
 import Testing
 
@@ -58,76 +59,112 @@ struct StatusReportTests {
             lastAction: ClusterState.Action(kind: .killed, at: Self.now - 3))
     }
 
-    @Test func exitCodesTellHealth() throws {
+    @Test func theExitCodeFollowsTheHealthThatTheServerReports() throws {
         #expect(StatusReport(cluster: try document(), local: nil).exitCode == 0)
         #expect(StatusReport(cluster: try document(status: "degraded"), local: nil).exitCode == 1)
         #expect(StatusReport(cluster: nil, local: nil).exitCode == 2)
         var local = ClusterState()
         local.update(try endedNode())
-        #expect(
-            StatusReport(cluster: try document(), local: local).exitCode == 1, "a node that was started here is gone")
+        #expect(StatusReport(cluster: try document(), local: local).exitCode == 0, "the node may have been dismissed")
+        let alert = Alert(name: "unserved", text: "no worker for type T")
+        #expect(StatusReport(cluster: try document(), alerts: [alert]).exitCode == 0)
     }
 
-    @Test func theHeadSumsUpTheLiving() throws {
+    @Test func theSummaryCountsOnlyLiveNodes() throws {
         let lines = lines(
             StatusReport(cluster: try document(states: ["alive", "dead", "left"]), local: nil, now: Self.now))
-        #expect(lines[0] == "cluster local (4f2a91c3): healthy, 1 of 2 nodes alive, view 7 (all agree)")
-        #expect(lines[1].hasPrefix("tasks: 100 open (10 ready), "))
-        #expect(lines[1].hasSuffix("; longest wait 0.20 s"))
-        #expect(lines[2] == "recovered 24, lost 0", "where there is no room for it")
-        #expect(lines.contains { $0.hasPrefix("node-2  dead 10 s") })
+        #expect(
+            Array(lines.prefix(7)) == [
+                "Cluster:      local (4f2a91c3)",
+                "Health:       healthy, 1 of 2 nodes alive",
+                "Storage:      2 replicas, sync always, results in Redis",
+                "Tasks:        100 unfinished (10 ready); 1234567M completed and 3 failed since startup",
+                "Longest wait: 0.20s",
+                "Failovers:    24 tasks recovered, 0 lost", "",
+            ])
+        #expect(lines.contains { $0.hasPrefix("node-2  dead (10s)") })
+    }
+
+    @Test func warningsAndAlertsAreListedOnceAndApart() throws {
+        let since = Timestamp(milliseconds: Int64(Self.now.timeIntervalSince1970 - 67) * 1000)
+        let report = StatusReport(
+            cluster: try document(status: "degraded", warnings: ["Redis is unreachable", "handlers are stuck"]),
+            alerts: [
+                Alert(name: "cluster", text: "Redis is unreachable"), Alert(name: "stuck", text: "handlers are stuck"),
+                Alert(name: "unserved", text: "no worker for type T", since: since),
+            ], now: Self.now)
+        #expect(
+            Array(lines(report).suffix(5)) == [
+                "", "Warning: Redis is unreachable", "", "Alert: handlers are stuck",
+                "Alert (67s): no worker for type T",
+            ])
+    }
+
+    @Test(arguments: ["alerts", "troubles"]) func alertsAreReadFromEitherRoute(route: String) async throws {
+        let alerts = try await Alert.fetch { path in
+            let body = #"{"\#(route)": [{"name": "stuck", "text": "x", "since": null}], "missing": []}"#
+            return ClusterClient.Answer(status: path == "/api/" + route ? 200 : 404, body: Array(body.utf8), url: "")
+        }
+        #expect(alerts == [Alert(name: "stuck", text: "x")])
+    }
+
+    @Test func messagesAreNotWrappedInAPipe() throws {
+        let warning = String(repeating: "word ", count: 40) + "end"
+        #expect(lines(StatusReport(cluster: try document(warnings: [warning]))).last == "Warning: " + warning)
     }
 
     @Test func whatNobodyKnowsIsNotCalledNothing() throws {
         let lines = lines(StatusReport(cluster: try document(lost: "null"), local: nil, now: Self.now))
-        #expect(lines[2].hasSuffix("lost unknown"))
+        #expect(lines.contains("Failovers:    24 tasks recovered, an unknown number lost"))
     }
 
     @Test(
         arguments: ["node", "a-name-that-is-rather-long-for-a-node-of-such-a-cluster"],
-        [(columns: Int?.none, limit: 100), (80, 80), (250, 100)])
-    func everyLineFits(names: String, width: (columns: Int?, limit: Int)) throws {
+        [(columns: 70, limit: 70), (80, 80), (250, 120)])
+    func everyLineFits(names: String, width: (columns: Int, limit: Int)) throws {
         let warning = String(repeating: "something needs attention ", count: 8)
         let document = try document(
             status: "degraded", states: ["alive", "dead", "suspect"], names: names, warnings: [warning], lost: "null",
-            losses: #"{"ledger": 3, "primary": "\#(names)-3", "view": 1500009, "tasks": null}"#,
+            losses: #"{"ledger": 3, "primary": "node-3", "view": 1500009, "tasks": null}"#,
             syncs: ["always", "interval:100ms", "never"])
         let lines = lines(StatusReport(cluster: document, local: nil, now: Self.now), columns: width.columns)
         for line in lines { #expect(line.count <= width.limit, "\(line)") }
         let wide = self.lines(StatusReport(cluster: document, local: nil, now: Self.now), isWide: true)
-        #expect(wide.contains { $0.contains("\(names)-1") && $0.contains("127.0.0.1:8000") && $0.contains("12.3 ms") })
+        #expect(wide.contains { $0.contains("\(names)-1") && $0.contains("127.0.0.1:8000") && $0.contains("12.3ms") })
     }
 
     @Test func theDiskIsTold() throws {
         let lines = lines(StatusReport(cluster: try document(), local: nil, now: Self.now))
-        #expect(lines[3] == "copies of each task: 2, on disk (sync always); results: in Redis")
+        #expect(lines[2] == "Storage:      2 replicas, sync always, results in Redis")
         #expect(lines.contains { $0.hasPrefix("node-1  alive") && $0.hasSuffix("123 MB") })
         let mixed = try document(syncs: ["never", "always", "always"])
         #expect(
-            self.lines(StatusReport(cluster: mixed, local: nil)).contains { $0.contains("always at 2, never at 1") })
+            self.lines(StatusReport(cluster: mixed, local: nil)).contains {
+                $0.contains("always on 2 nodes and never on 1 node")
+            })
         let full = try document(fullDisk: true)
         #expect(self.lines(StatusReport(cluster: full, local: nil)).contains { $0.hasSuffix(" full") })
     }
 
     @Test func aNodeThatWaitsIsNotCalledAlive() throws {
         let lines = lines(StatusReport(cluster: try document(unready: true), local: nil, now: Self.now))
-        #expect(lines.contains { $0.hasPrefix("node-1  waiting") })
+        #expect(lines.contains { $0.hasPrefix("node-1  not ready") })
     }
 
     @Test func whoIsNotThereIsTold() throws {
         let lines = lines(
             StatusReport(cluster: try document(states: ["joining", "absent", "alive"]), local: nil, now: Self.now))
-        #expect(lines[0].contains("1 of 3 nodes alive"))
-        #expect(lines.contains { $0.hasPrefix("node-1  waiting") }, "a voter that is back, and not listed yet")
+        #expect(lines[1].contains("1 of 3 nodes alive"))
+        #expect(lines.contains { $0.hasPrefix("node-1  rejoining") }, "a voter that is back, and not listed yet")
         #expect(lines.contains { $0.hasPrefix("node-2  absent") })
     }
 
     @Test func deadLettersAreToldWithTheirAge() throws {
         let none = lines(StatusReport(cluster: try document(), local: nil, now: Self.now))
-        #expect(!none.contains { $0.hasPrefix("dead letters") })
+        #expect(!none.contains { $0.hasPrefix("Dead letters") })
         let some = lines(StatusReport(cluster: try document(letters: 12), local: nil, now: Self.now))
-        #expect(some.contains("dead letters: 12, 2.0 kB, the oldest 2 h old, 6 dropped: `apus dlq`"))
-        #expect(some.contains("3 results were given up before their time: there were too many to be kept"))
+        #expect(some.contains("Dead letters: 12 (2.0 kB), oldest failed 2h ago, 6 evicted; see `apus dlq`"))
+        #expect(some.contains("Evicted:      3 results deleted early because result storage was full"))
     }
 
     @Test func lossesAreToldByTheirOwner() throws {
@@ -137,9 +174,10 @@ struct StatusReportTests {
             {"ledger": 4, "primary": "node-2", "view": 9, "tasks": 7}
             """
         let lines = lines(StatusReport(cluster: try document(lost: "null", losses: losses), local: nil, now: Self.now))
-        #expect(lines[4] == "lost: 7 tasks of node-2: no disk with a copy was left (given up: L4 in view 9)")
+        #expect(lines[6] == "Lost:         7 tasks owned by node-2, because no replica survived (ledger 4 in view 9)")
         #expect(
-            lines[5] == "lost: tasks of node-3: no disk with a copy was left (given up: L3 in view 9, L5 in view 12)")
+            lines[7].trimmed
+                == "tasks owned by node-3, because no replica survived (ledger 3 in view 9, ledger 5 in view 12)")
     }
 
     @Test(arguments: [
@@ -162,7 +200,7 @@ struct StatusReportTests {
         var local = ClusterState()
         local.update(try endedNode())
         let lines = lines(StatusReport(cluster: try document(), local: local, now: Self.now))
-        #expect(lines.last == "node-2 (here): killed 3 s ago; `apus restart 2` starts it again")
+        #expect(lines.last == "node-2: killed 3s ago. Run `apus restart 2` to start it.")
     }
 
     @Test func columnsThatDoNotFitAreLeftOutByRank() {
@@ -171,9 +209,9 @@ struct StatusReportTests {
         ])
         table.rows = [["1", "2", "3"], ["long", "22", "x"]]
         let terminal = Terminal(isColoured: false, isInteractive: false)
-        #expect(table.lines(width: nil, terminal: terminal) == ["a     bb  ccc", "1      2  3", "long  22  x"])
-        #expect(table.lines(width: 12, terminal: terminal) == ["a     bb", "1      2", "long  22"])
-        #expect(table.lines(width: 1, terminal: terminal) == ["a", "1", "long"])
+        #expect(table.lines(width: nil, terminal: terminal) == ["A     BB  CCC", "1      2  3", "long  22  x"])
+        #expect(table.lines(width: 12, terminal: terminal) == ["A     BB", "1      2", "long  22"])
+        #expect(table.lines(width: 1, terminal: terminal) == ["A", "1", "long"])
     }
 
     @Test(arguments: [(0, "0"), (99_999, "99999"), (100_000, "100k"), (99_999_999, "99999k"), (100_000_000, "100M")])

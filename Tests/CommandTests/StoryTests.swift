@@ -27,26 +27,31 @@ import Testing
         cluster.isWhole = false
         cluster.takeovers = [takeover("")]
         let first = story.take(try cluster.document(), at: try time(2.2))
-        #expect(first.map(\.text) == ["node-2 is gone", "node-3 owns the 412 tasks of node-2: they were on its disk"])
+        #expect(first.map(\.text) == ["node-2 is dead", "failover: node-3 took over 412 tasks from node-2"])
         #expect(first.first?.at == (try time(2.17)))
 
         let times = #", "last_heard": "\#(SampleCluster.time(2.1))", "first_start": "\#(SampleCluster.time(2.21))""#
         cluster.takeovers = [takeover(times)]
         let second = story.take(try cluster.document(), at: try time(2.3))
-        #expect(second.map(\.text) == ["work goes on, 0.11 s after node-2 was last heard"])
+        #expect(second.map(\.text) == ["work resumed 0.11s after node-2 was last seen"])
 
         cluster.takeovers = [takeover(times + #", "left": 0, "was_running": 4"#)]
         let third = story.take(try cluster.document(), at: try time(2.9))
-        #expect(third.map(\.text) == ["the 412 tasks of node-2 are done; 4 begun again"])
+        #expect(third.map(\.text) == ["412 tasks from node-2 finished (4 interrupted and run again)"])
 
         cluster.isWhole = true
-        #expect(story.take(try cluster.document(), at: try time(3)).map(\.text) == ["every task is on 2 disks again"])
+        #expect(
+            story.take(try cluster.document(), at: try time(3)).map(\.text) == [
+                "replication restored: every task has 2 replicas"
+            ])
         #expect(story.take(try cluster.document(), at: try time(4)).isEmpty)
-        #expect(story.take(nil, at: try time(5)).map(\.text) == ["no node answers"])
+        #expect(story.take(nil, at: try time(5)).map(\.text) == ["cluster is unreachable"])
         #expect(story.take(nil, at: try time(6)).isEmpty)
         cluster.nodes[1] = .init(name: "node-2", generation: 2, since: 7)
         #expect(
-            story.take(try cluster.document(), at: try time(8)).map(\.text) == ["node-2 is back", "node-1 answers"])
+            story.take(try cluster.document(), at: try time(8)).map(\.text) == [
+                "node-2 rejoined", "reconnected to node-1",
+            ])
     }
 
     @Test func aRescueIsOneLineOfTheReport() throws {
@@ -57,35 +62,34 @@ import Testing
         let report = StatusReport(cluster: try cluster.document(), now: now)
         let terminal = Terminal(isColoured: false, isInteractive: false, columns: 100)
         #expect(
-            report.lines(isWide: false, terminal: terminal)[3]
-                == "node-2 was lost 12 s ago: work went on after 0.11 s, 412 tasks taken over by node-3")
+            report.lines(isWide: false, terminal: terminal)[5]
+                == "Failovers:    node-2 failed 12s ago: 412 tasks moved to node-3, work resumed after 0.11s")
         let later = StatusReport(cluster: try cluster.document(), now: now + 90_000)
-        #expect(!later.lines(isWide: false, terminal: terminal).contains { $0.contains("was lost") })
+        #expect(!later.lines(isWide: false, terminal: terminal).contains { $0.contains("Failovers") })
     }
 
-    @Test func theLongestWaitStandsInTheSecondLine() throws {
+    @Test func theLongestWaitNamesItsQueueIfKnown() throws {
         let moment = try SampleCluster().moment(at: 0)
         var report = StatusReport(cluster: moment.cluster)
         let terminal = Terminal(isColoured: false, isInteractive: false, columns: 100)
         #expect(
-            report.lines(isWide: false, terminal: terminal)[1].hasSuffix(
-                "(30 ready), 300 completed, 0 failed since start; longest wait 1.8 s"))
+            report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s")
         var queues = QueuesDocument([])
         queues.queues = moment.queues
         report.queues = queues
-        #expect(report.lines(isWide: false, terminal: terminal)[1].hasSuffix("; longest wait 1.8 s in mail"))
+        #expect(report.lines(isWide: false, terminal: terminal)[4] == "Longest wait: 1.8s in queue mail")
         #expect(!report.lines(isWide: false, terminal: terminal).contains { $0.contains("lost") }, "nothing to say")
-        #expect(LongestWait(moment.queues.filter(\.settings.isPaused))?.text == "15 min in reports, which is paused")
+        #expect(LongestWait(moment.queues.filter(\.settings.isPaused))?.text == "15m in queue reports (paused)")
     }
 
     @Test func whatLeavesTheBlockStaysAboveIt() throws {
-        let lines = try told(rows: 40)
+        let lines = try told(rows: 44)
         #expect(lines.first?.contains("  warning number 2") == true, "above the block")
         #expect(lines.count { $0.contains("  warning number") } == 9)
     }
 
     @Test func aSmallWindowHasTheNewest() throws {
-        let lines = try told(rows: 24)
+        let lines = try told(rows: 28)
         #expect(lines.count { $0.contains("  warning number") } < 8)
         #expect(lines.last { !$0.hasPrefix("\u{1B}") }?.contains("  warning number 10") == true)
     }

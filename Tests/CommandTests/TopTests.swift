@@ -48,14 +48,14 @@ import Testing
     @Test func typesStandByTheirShareOfTime() throws {
         var state = TopState()
         let lines = lines(try data(), &state)
-        #expect(lines[0] == "shop  healthy  3/3 nodes  8/12 slots  wait 1.8 s (mail)")
+        #expect(lines[0] == "shop  healthy  3/3 nodes  8/12 slots  max wait 1.8s (mail)")
         #expect(lines[1] == "node-1 ■■□□  node-2 ■■□□  node-3 ■■□□  ")
         #expect(lines[2].hasPrefix("[1:types]  2:queues   3:nodes   4:failed"))
-        #expect(lines[4].contains("TYPE") && lines[4].contains("SHARE OF TIME▾") && lines[4].hasSuffix(" FAILED"))
+        #expect(lines[4].contains("TYPE") && lines[4].contains("SLOT TIME▾") && lines[4].hasSuffix(" FAILED"))
         #expect(names(lines) == ["resize-photo", "email", "report"], "a type that nobody uses is left out")
         #expect(lines[5].hasPrefix("  resize-photo"))
-        #expect(lines[5].contains(" 8.1      5  ████") && lines[5].hasSuffix(" 0.3 s    0.9 s    0.0 %"))
-        #expect(lines[7].contains("12 ms    5 min"))
+        #expect(lines[5].contains(" 8.1      5  ████") && lines[5].hasSuffix(" 0.3s      0.9s     0.0%"))
+        #expect(lines[7].contains("12ms        5m"))
     }
 
     /// Nobody sees short attempts run.
@@ -119,10 +119,21 @@ import Testing
         cluster.nodes[0].completed = 300
         data.history.add(try cluster.moment(at: 4))
         let nodes = lines(data, &state)
-        #expect(nodes[1].hasPrefix("node-2 gone 4 s  node-1"), "who is lost comes first")
+        #expect(nodes[1].hasPrefix("node-2 dead 4s  node-1"), "who is lost comes first")
         #expect(names(nodes) == ["node-1", "node-2", "node-3"])
-        #expect(nodes[5].contains("■■□□") && nodes[5].contains("2/4     50.0"))
-        #expect(nodes[6].contains("gone") && !nodes[6].contains("0"), "nobody knows what it does")
+        #expect(nodes[5].contains("■■□□") && nodes[5].contains("2/4    50.0"))
+        #expect(nodes[6].contains("dead") && !nodes[6].contains("0"), "nobody knows what it does")
+    }
+
+    @Test func jsonHasNumbersInPlaceOfFormattedText() throws {
+        let history = try data().history
+        let types = TopDocument(history, by: .type).rows
+        #expect(types.map { $0["name"] } == [.text("resize-photo"), .text("email"), .text("report")])
+        #expect(types[2]["p95_wait_seconds"] == .number(0.012) && types[0]["slot_time_share"] == .number(0.5))
+        let paused = try #require(TopDocument(history, by: .queue).rows.last)
+        #expect(paused["paused"] == .flag(true) && paused["longest_wait_seconds"] == .number(900))
+        let node = try #require(TopDocument(history, by: .node).rows.first)
+        #expect(node["state"] == .text("alive") && node["finished_per_second"] == .null)
     }
 
     @Test func theSelectionStaysOnItsRow() throws {
@@ -187,7 +198,7 @@ import Testing
         more.tasks = try #require(data.history.last).workers.nodes[0].slots.compactMap { TopTask($0, at: "node-1") }
         let tasks = lines(more, &state)
         #expect(tasks[2].hasSuffix("› tasks of type resize-photo"))
-        #expect(tasks[5].contains("email") && tasks[5].contains("processing") && tasks[5].contains("456789ab"))
+        #expect(tasks[5].contains("email") && tasks[5].contains("running") && tasks[5].contains("456789ab"))
         _ = state.press(.down)
         #expect(state.press(.enter) == .load)
         #expect(lines(more, &state)[2].hasSuffix("› task"))
@@ -219,7 +230,7 @@ import Testing
         #expect(reader.press(.character("P")) == nil && reader.question == nil)
         #expect(lines(data, &reader).last?.contains("--write") == true)
         #expect(writer.press(.character("P")) == nil)
-        #expect(lines(data, &writer).last?.hasPrefix("Start nothing more of queue images?") == true)
+        #expect(lines(data, &writer).last?.hasPrefix("Pause queue images? [y/N]") == true)
         #expect(writer.press(.character("n")) == nil && writer.question == nil)
         _ = writer.press(.down)
         _ = writer.press(.character("P"))
@@ -232,7 +243,7 @@ import Testing
         data.now = 7
         data.problem = "no node answers"
         let lines = lines(data, &state, isColoured: true).map { rendered($0) }
-        #expect(lines[0].contains("\u{1B}[31m7.0 s old"))
+        #expect(lines[0].contains("\u{1B}[31mupdated 7.0s ago"))
         #expect(lines[5].hasPrefix("\u{1B}[90m"))
         #expect(lines.last?.contains("no node answers") == true)
     }

@@ -12,10 +12,10 @@ import Testing
     @Test func filesAreBounded() throws {
         let folder = try TemporaryFolder()
         let files = WatchedFiles(paths: [folder.path + "/key"])
-        #expect(throws: WatchedFiles.Unreadable(description: "there is no file `\(folder.path)/key`")) {
+        #expect(throws: WatchedFiles.Unreadable(description: "file `\(folder.path)/key` does not exist")) {
             try files.read()
         }
-        #expect(throws: WatchedFiles.Unreadable(description: "`\(folder.path)` is a folder")) {
+        #expect(throws: WatchedFiles.Unreadable(description: "`\(folder.path)` is a directory")) {
             try WatchedFiles(paths: [folder.path]).read()
         }
         try put(String(repeating: "x", count: 65_536), at: files.paths[0])

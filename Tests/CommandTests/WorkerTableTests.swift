@@ -26,15 +26,15 @@ import Testing
         let lines = try lines(120)
         #expect(
             lines == [
-                "worker      host   version              types         slots           runs                     heard",
-                "web-3-7f3a  web-3  python 1.2, shop 41  load, resize  2 of 8          load 12 min, resize 4 s  now",
-                "pdf-1       -      -                    pdf           4 of 4, 1 hang  pdf 31 min, 3 more       silent for 9 s",
+                "WORKER      HOST   VERSION              TYPES         BUSY          RUNNING              LAST SEEN",
+                "web-3-7f3a  web-3  python 1.2, shop 41  load, resize  2/8           load 12m, resize 4s  now",
+                "pdf-1       -      -                    pdf           4/4, 1 stuck  pdf 31m, 3 more      9s ago (unresponsive)",
             ])
     }
 
     @Test func aNarrowOneKeepsWhatMatters() throws {
         let lines = try lines(80)
         #expect(lines.allSatisfy { $0.count <= 80 })
-        #expect(lines[0].split(separator: " ") == ["worker", "slots", "runs", "heard"])
+        #expect(lines[0].split(separator: " ") == ["WORKER", "BUSY", "RUNNING", "LAST", "SEEN"])
     }
 }

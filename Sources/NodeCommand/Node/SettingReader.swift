@@ -30,7 +30,9 @@ struct SettingReader {
     ) -> Value {
         guard let said = sources.values[setting] else { return standard }
         if let value = parse(said.text) { return value }
-        complain("\(said.origin): invalid value `\(said.text)`; expected \(expected)")
+        // A flag or a variable names the setting, but a line number does not.
+        let name = if case .file = said.origin { " for `\(setting.key)`" } else { "" }
+        complain("\(said.origin): invalid value `\(said.text)`\(name); expected \(expected)")
         return standard
     }
 

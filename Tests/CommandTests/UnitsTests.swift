@@ -1,0 +1,47 @@
+import Testing
+
+@testable import ApusCommand
+@testable import ApusNodeCommand
+
+@Suite struct UnitsTests {
+    static let durations: [(String, Duration?)] = [
+        ("7", .seconds(7)), ("0.25", .milliseconds(250)), ("500ms", .milliseconds(500)), ("60s", .seconds(60)),
+        ("1.5m", .seconds(90)), ("1h30m", .seconds(5400)), ("7d", .seconds(604_800)), ("", nil), ("s", nil),
+        ("-1", nil), ("-1s", nil), ("1h30", nil), ("5 m", nil), ("2w", nil), ("nan", nil), ("inf", nil),
+        ("4294967296s", nil),
+    ]
+
+    @Test(arguments: durations) func durationsAreParsedAndPrinted(text: String, duration: Duration?) {
+        #expect(Duration(argument: text) == duration)
+        if let duration { #expect(Duration(argument: duration.argumentText) == duration) }
+    }
+
+    static let sizes: [(String, Int?)] = [
+        ("0", 0), ("65537", 65_537), ("512B", 512), ("64k", 65_536), ("256M", 268_435_456), ("1.5G", 1_610_612_736),
+        ("2GB", 2_147_483_648), ("2GiB", 2_147_483_648), ("1T", 1_099_511_627_776), ("", nil), ("G", nil), ("-1", nil),
+        ("-1G", nil), ("1.5", nil), ("2X", nil), ("99999999999999T", nil),
+    ]
+
+    @Test(arguments: sizes) func sizesAreParsedAndPrinted(text: String, bytes: Int?) {
+        #expect(ByteSize.parse(text) == bytes)
+        if let bytes { #expect(ByteSize.parse(ByteSize.text(bytes)) == bytes) }
+    }
+
+    private func settings(_ flags: [NodeSetting: String]) -> NodeSettings? {
+        try? NodeSettings(SettingSources(flags: flags), processors: 1)
+    }
+
+    @Test func settingsTakeUnitsAndBareNumbersKeepTheirMeaning() {
+        let week = Duration.seconds(604_800)
+        for text in ["7", "7d", "168h"] { #expect(settings([.keepFiles: text])?.keepFiles == week) }
+        #expect(settings([.keepFiles: "0"])?.keepFiles == Duration.zero)
+        #expect(settings([.keepFiles: "59m"]) == nil && settings([.keepFiles: "36501"]) == nil)
+        for text in ["2G", "2147483648"] { #expect(settings([.maxQueuedBytes: text])?.maxQueuedBytes == 2_147_483_648) }
+        #expect(settings([.maxQueuedBytes: "63K"]) == nil)
+    }
+
+    @Test func printedSettingsHaveUnitsAndConventionalNames() throws {
+        let lines = try #require(settings([:])).shown.map { "\($0.setting.key) = \($0.value)" }
+        #expect(Set(lines).isSuperset(of: ["file-retention = 30d", "archive-size = 256M", "max-queued-bytes = 1G"]))
+    }
+}
