@@ -200,7 +200,7 @@ import Testing
         api.pass(.milliseconds(59_999))
         #expect(await api(.get, "/health", as: token).status == 200)
         api.pass(.milliseconds(1))
-        #expect(try await api(.get, "/health", as: token).problem().detail.contains("has expired"))
+        #expect(try await api(.get, "/health", as: token).problem().detail.contains("expired at"))
         _ = try await api.add("brief", "watch")
     }
 
@@ -270,7 +270,7 @@ import Testing
         #expect(try await api(.post, "/api/access/require", as: nil).problem().detail.contains("--scopes admin"))
         api.service.update { $0.hindrance = .tooOld(Samples.node(2)) }
         let refused = try await api(.post, "/api/tokens/a", as: nil, body: #"{"scopes":["admin"]}"#).problem()
-        #expect(refused.status == 409 && refused.detail.hasPrefix("node-2 runs a version"))
+        #expect(refused.status == 409 && refused.detail.hasPrefix("node-2 runs an older version"))
         api.service.update { $0.hindrance = nil }
         _ = try await api.add("operator", "admin")
         #expect(

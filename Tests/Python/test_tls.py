@@ -137,7 +137,7 @@ def test_curl_reaches_both_ports_by_both_versions(serve, authority):
         code, output = run(*curl, *refused, f"{node.url}/readyz")
         assert code == 35 and "alert" in output, output
     code, output = run(*curl, "--json", "{}", f"http://127.0.0.1:{node.port}/api/tasks")
-    assert code == 0 and "HTTP/1.1 400" in output and "begin its address with https://" in output, output
+    assert code == 0 and "HTTP/1.1 400" in output and "use an https:// URL" in output, output
 
 
 def test_large_bodies_go_both_ways(serve, authority):
@@ -220,16 +220,16 @@ def test_bad_files_change_nothing_and_are_told(serve, authority, tmp_path):
     chain, key = new.certificate.read_text(), new.key.read_text()
     ended, early = authority.pair(begins=-2, ends=-1), authority.pair(begins=1)
     for certificate_text, key_text, warning in [
-        (chain[:300], key, "is cut off"),
-        ("", key, "has no certificate"),
-        (chain[:-300], key, "is cut off"),
-        (chain, key[:100], "no whole private key"),
-        (chain[:chain.rindex("BEGIN")], key, "is cut off"),
-        (chain, old.key.read_text(), "the key is not that of"),
-        (ended.certificate.read_text(), ended.key.read_text(), "in the file has ended"),
-        (early.certificate.read_text(), early.key.read_text(), "in the file begins"),
+        (chain[:300], key, "is truncated or damaged"),
+        ("", key, "contains no PEM certificate"),
+        (chain[:-300], key, "is truncated or damaged"),
+        (chain, key[:100], "must contain a complete PEM private key"),
+        (chain[:chain.rindex("BEGIN")], key, "is truncated or damaged"),
+        (chain, old.key.read_text(), "the private key does not match"),
+        (ended.certificate.read_text(), ended.key.read_text(), "the new certificate expired at"),
+        (early.certificate.read_text(), early.key.read_text(), "the new certificate is not valid until"),
         (chain + "#" * (65_537 - len(chain)), key, "at most 65536 bytes"),
-        (chain, None, "there is no file"),
+        (chain, None, "does not exist"),
     ]:
         (tmp_path / "live/certificate").write_text(certificate_text)
         if key_text is None:
@@ -250,7 +250,7 @@ def test_the_end_of_a_certificate_is_told_in_time(serve, authority, tmp_path):
     unchecked = ssl.create_default_context()
     unchecked.check_hostname, unchecked.verify_mode = False, ssl.CERT_NONE
     node = serve(authority.pair(begins=-2, ends=-1), context=unchecked)
-    node.warns("has ended at")
+    node.warns("expired at")
     for begins, ends, is_told in [(-300, 21.1, False), (-300, 20.9, True), (-0.7, 0.3, False), (-0.8, 0.2, True)]:
         pair = authority.pair(begins=begins, ends=ends)
         mount(tmp_path, pair)
@@ -269,9 +269,9 @@ def test_the_dates_of_intermediate_certificates_count(serve, authority, tmp_path
         node.process.send_signal(signal.SIGHUP)
 
     renew(leaf, expired)
-    node.warns("the intermediate certificate /CN=signer in the file has ended")
+    node.warns("the intermediate certificate /CN=signer expired at")
     renew(leaf, authority.intermediate(-1, 2))
-    node.warns("the intermediate certificate /CN=signer of node-0 ends at")
+    node.warns("the intermediate certificate /CN=signer of node-0 expires at")
     assert node.metric("apus_certificate_end_timestamp_seconds") < time.time() + 3 * 86_400
     # Clients pick the valid one of two, and ignore the root, which expires in two days.
     renew(leaf, expired, authority.intermediate(-1, 365), authority.root.read_text())
@@ -282,11 +282,11 @@ def test_a_node_starts_only_with_a_pair(start, authority, tmp_path):
     pair = authority.pair()
     authority.openssl("pkey", "-in", pair.key, "-aes128", "-passout", "pass:word", "-out", tmp_path / "locked")
     for arguments, message in [
-        (["--http-certificate", pair.certificate], "no whole private key"),
+        (["--http-certificate", pair.certificate], "must contain a complete PEM private key"),
         (["--http-certificate", pair.certificate, "--http-certificate-key", tmp_path / "locked"], "passphrase"),
-        (["--http-certificate", pair.certificate, "--http-certificate-key", authority.pair().key], "the key is not that of"),
-        (["--http-certificate", tmp_path / "none"], "there is no file"),
-        (["--http-certificate-key", pair.key], "needs --http-certificate"),
+        (["--http-certificate", pair.certificate, "--http-certificate-key", authority.pair().key], "the private key does not match"),
+        (["--http-certificate", tmp_path / "none"], "does not exist"),
+        (["--http-certificate-key", pair.key], "requires --http-certificate"),
     ]:
         node = start(*arguments, ready=False)
         assert node.process.wait(30) == 78 and message in node.log.read_text(), node.log.read_text()
@@ -341,7 +341,7 @@ def test_two_nodes_meet_and_keep_results_with_the_rights_of_the_manual(start, re
     second.process.terminate()
     assert second.process.wait(30) == 0
     assert ask("acl", "log") == ""
-    assert "PASSWORD" not in first.log.read_text() and "has a password" not in first.log.read_text()
+    assert "PASSWORD" not in first.log.read_text() and "a password on the command line" not in first.log.read_text()
 
 
 def test_a_redis_in_cluster_mode_leads_to_its_shard(start, redis, authority):
@@ -366,13 +366,13 @@ def test_a_redis_that_does_not_prove_its_name_gets_no_password(start, redis, aut
     node = start("--registry", address.format(port=port, ca=authority.root).replace("//", "//:secret@"), ready=False)
     node.warns(warning)
     assert "cmdstat_auth" not in ask("info", "commandstats")
-    assert "--registry has a password" in node.log.read_text() and "secret" not in node.log.read_text()
+    assert "--registry: a password on the command line" in node.log.read_text() and "secret" not in node.log.read_text()
 
 
 def test_files_for_redis_are_read_for_each_attempt(start, redis, authority, tmp_path):
     port, _ = redis(authority.pair(), "--tls-auth-clients", "no")
     (tmp_path / "ca").write_text(authority.root.read_text()[:200])
     node = start("--registry", f"rediss://127.0.0.1:{port}?ca={tmp_path}/ca", ready=False)
-    node.warns("the authority's file is cut off")
+    node.warns("the CA file is truncated or damaged")
     shutil.copy(authority.root, tmp_path / "ca")
     until(node.answers, "the node is ready")

@@ -13,7 +13,7 @@ import Testing
     /// Kinds with an alert of their own, and the metric on which that rests.
     private static let ownAlerts: [Concern.Kind: String] = [
         .missedSchedule: "apus_schedules_missed", .missingLink: "apus_links_missing", .fullDisk: "apus_disk_full",
-        .registry: "apus_registry_connected", .failedBackup: "apus_backup_failures",
+        .registry: "apus_redis_connected", .failedBackup: "apus_backup_failures",
     ]
 
     /// Brings it about at the first node, or keeps it up.
