@@ -104,7 +104,7 @@ enum Documentation {
                 HTML.prose($0.description),
             ]
         }
-        let failures = operation.problems.map {
+        let failures = operation.problems.sorted { $0.status.code < $1.status.code }.map {
             ["\($0.status.code)", "<a href=\"#\($0.rawValue)\">\($0.rawValue)</a>", HTML.escaped($0.title)]
         }
         return html + "<h3>Responses</h3>\n" + HTML.table(successes + failures) + "</details>\n"

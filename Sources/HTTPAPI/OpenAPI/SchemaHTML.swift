@@ -12,15 +12,16 @@ enum SchemaHTML {
     /// The fields of an inline object follow it, with dotted names. Named schemas are links, so the recursion ends.
     private static func rows(of schema: JSONValue, prefix: String) -> [[String]] {
         if let items = schema["items"], !prefix.isEmpty { return rows(of: items, prefix: prefix.dropLast() + "[].") }
-        for key in ["anyOf", "oneOf"] {
-            if case .array(let choices) = schema[key] { return choices.flatMap { rows(of: $0, prefix: prefix) } }
+        guard case .object(let properties) = schema["properties"] else {
+            guard case .array(let choices) = schema["anyOf"] ?? schema["oneOf"] else { return [] }
+            return choices.flatMap { rows(of: $0, prefix: prefix) }
         }
-        guard case .object(let properties) = schema["properties"] else { return [] }
         let required: Set<JSONValue> = if case .array(let names) = schema["required"] { Set(names) } else { [] }
+        let parent = prefix.isEmpty ? "" : "<small>\(HTML.escaped(prefix))</small><wbr>"
         return properties.sorted { $0.key < $1.key }.flatMap { name, property -> [[String]] in
             let description = if case .string(let text) = property["description"] { HTML.prose(text) } else { "" }
             let mark = required.contains(.string(name)) ? " <small>required</small>" : ""
-            let row = ["<code>\(HTML.escaped(prefix + name))</code>\(mark)", type(of: property), description]
+            let row = ["\(parent)<code>\(HTML.escaped(name))</code>\(mark)", type(of: property), description]
             return [row] + rows(of: property, prefix: "\(prefix)\(name).")
         }
     }
@@ -31,7 +32,9 @@ enum SchemaHTML {
             return link(String(reference.split(separator: "/").last ?? ""))
         }
         for key in ["anyOf", "oneOf"] {
-            if case .array(let choices) = schema[key] { return choices.map(type).joined(separator: " or ") }
+            if schema["type"] == nil, case .array(let choices) = schema[key] {
+                return choices.map(type).joined(separator: " or ")
+            }
         }
         if case .array(let values) = schema["enum"] {
             return values.map { "<code>\(text($0))</code>" }.joined(separator: ", ")
