@@ -14,6 +14,7 @@ from apus.testing import Cluster
 
 NOBODY = "01a29967-ed9a-755c-8000-0cc7218ee5ae"
 LONG = "x" * 300
+PAST, FUTURE = "2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"
 
 
 def task(**fields):
@@ -87,6 +88,22 @@ REQUESTS = {
         task(), task(depends_on=["#0"]), get("/api/tasks/#1"), get("/api/tasks/#1/why"), task(depends_on=["#0"], on_dependency_failure="cancel"),
         task(depends_on=["#0"], on_dependency_failure="run"), ("DELETE", "/api/tasks/#0", None), get("/api/tasks/#1?wait=5"),
         get("/api/tasks/#2?wait=5"), get("/api/tasks/#3")],
+    "blockers": [
+        *(task(payload=number) for number in range(4)), task(depends_on=["#0", "#1", "#2", "#3"]), get("/api/tasks/#4/why"),
+        *(task(ordering_key="bob") for _ in range(3)), get("/api/tasks/#7/why"),
+        ("POST", "/api/workflows", {"tasks": [
+            step("boss", task_type="apus.wait"), step("send", depends_on=["boss"]), step("log", depends_on=["send"])]}),
+        *(get(f"/api/tasks/#{number}/why") for number in (8, 9, 10, 11)), get("/api/tasks?workflow=#8&awaiting_approval=true"),
+        get("/api/tasks?awaiting_approval=yes"), ("DELETE", "/api/workflows/#8", None),
+        task(depends_on=[{"signal": "paid"}], delay=None), get("/api/tasks/#12/why")],
+    "time ranges": [
+        task(metadata={"of": "ranges"}), get("/api/tasks?metadata.of=ranges&status=running"),
+        *(get(f"/api/tasks?metadata.of=ranges&{bounds}") for bounds in (
+            f"since={PAST}", f"until={PAST}", f"since={FUTURE}&until={PAST}", f"since={PAST}&created_after={PAST}")),
+        ("POST", "/api/tasks?wait=20", {"task_type": "fail", "max_retries": 0, "queue": "ranges"}),
+        *(get(f"/api/dead-letters?queue=ranges&{bounds}") for bounds in (f"since={PAST}", f"until={PAST}", f"since={FUTURE}")),
+        *(("POST", "/api/dead-letters/purge", {"queue": "ranges"} | bounds) for bounds in (
+            {"since": "soon"}, {"since": FUTURE, "until": PAST}, {"until": PAST}, {"since": PAST, "until": FUTURE}))],
     "a batch": [
         ("POST", "/api/tasks/batch", [{"task_type": "echo", "delay": 600}, {"task_type": "eccho"}, {"task_type": "echo", "priority": 0}, 7]),
         ("POST", "/api/tasks/batch", {}), ("POST", "/api/tasks/batch", [])],
@@ -199,9 +216,10 @@ REQUESTS = {
         task(task_type="apus.wait", unique="k"), ("PUT", "/api/schedules/wait", {"interval": 5, "task": {"task_type": "apus.wait"}}),
         ("POST", "/api/workflows", {"tasks": [step("a")], "always": {"task_type": "apus.wait"}})],
     "groups": [
-        ("POST", "/api/workflows", {"tasks": [step("a", group="g"), step("sum", task_type="noop", after_group="g")], "more": True}),
+        ("PATCH", "/api/queues/grouped", {"paused": True}),
+        ("POST", "/api/workflows", {"tasks": [step("a", group="g", queue="grouped"), step("sum", task_type="noop", after_group="g")], "more": True}),
         get("/api/tasks/#2/why"), get("/api/tasks/#3/why"), ("POST", "/api/workflows/#0/tasks", {"tasks": [step("b", group="g")], "last": True}),
-        get("/api/workflows/#0?until=over"),
+        ("PATCH", "/api/queues/grouped", {"paused": False}), get("/api/workflows/#0?until=over"),
         *(("POST", "/api/workflows", {"tasks": steps}) for steps in (
             [step("a", after_group="h"), step("b", group="hh")], [step("a", wait_at_most=1)], [step("a", group="g", after_group="g")],
             [step("a", group="g", compensate={"task_type": "noop"})], [step("a", group="")], [step(f"{n}", group=f"{n}") for n in range(33)],
@@ -270,7 +288,7 @@ class Asker:
                 return status, answer
 
     def _plain(self, status, answer, body):
-        if status == 200 and answer and answer.get("id") and answer["id"] not in self.ids:
+        if status == 200 and answer and len(answer.get("id") or "") == len(NOBODY) and answer["id"] not in self.ids:
             self.ids += [answer["id"], *(task["id"] for task in answer.get("tasks", []))]
         if status == 200 and answer:
             # The id of a signal's task appears only among the dependencies of the tasks that wait for it.
@@ -285,6 +303,8 @@ class Asker:
         text = re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "TIME", text)
         # A cluster in memory has no groups of errors, and does not follow a retry.
         text = re.sub(r'("group": |"id": )"([0-9a-f]{8}|[0-9a-f]+-\d+)"', r"\1null", text)
+        # Time passes between two requests to a node.
+        text = re.sub(r"\bin \d+[smhd]\b", "in DURATION", text)
         # It rises with each change of any setting.
         text = re.sub(r'"version": \d+', '"version": 1', text)
         return status, re.sub(r'"(node-[^"]*|memory)"', '"NODE"', re.sub(r"\b[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f-]{21}\b", "ID", text))

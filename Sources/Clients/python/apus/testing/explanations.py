@@ -49,7 +49,7 @@ def explain(task: Task, ledger: Ledger) -> JSON:
     elif reason == "order":
         lane = ledger.lanes[task.spec.ordering_key or ""]
         ahead, head = lane.index(task.id), ledger.tasks[lane[0]]
-        blockers = [_blocker(head, ledger, if_pending="paused" if _reason(head, ledger) == "queue_paused" else "ready")]
+        blockers = [_blocker(head, ledger, with_wait_reason=True)]
         earlier = f"1 earlier task {_ordering_scope(task)}:" if ahead == 1 else f"{ahead} earlier tasks {_ordering_scope(task)}, starting with"
         detail = f"Waiting for {earlier} {blockers[0].text}."
     elif reason == "dependencies":
@@ -97,7 +97,7 @@ def _explain_dependencies(task: Task, ledger: Ledger) -> tuple[str, list[_Blocke
         return f"Waiting for {_listed(blockers, len(steps))}." if steps else "Waiting for the workflow's steps to finish.", blockers
     if task.awaits_group:
         steps = [step for step in _unfinished_steps(task.workflow, ledger) if step.spec.group == task.spec.after_group]
-        blockers = [_blocker(step, ledger) for step in steps[:_MAX_BLOCKERS]]
+        blockers = [_blocker(step, ledger, with_wait_reason=True) for step in steps[:_MAX_BLOCKERS]]
         examples = f", including {_listed(blockers, min(len(steps), _MAX_NAMED_BLOCKERS))}" if steps else ""
         return f'Waiting for the steps of group "{task.spec.after_group}"{examples}.', blockers
     if task.ref == GATE:
@@ -130,7 +130,8 @@ def _signal(task: Task) -> _Blocker:
     return _Blocker({"kind": "signal", "id": task.id, "name": _signal_name(task)}, f'signal "{_signal_name(task)}"')
 
 
-def _blocker(task: Task, ledger: Ledger, if_pending: str = "pending") -> _Blocker:
+def _blocker(task: Task, ledger: Ledger, *, with_wait_reason: bool = False) -> _Blocker:
+    """With `with_wait_reason`, a pending task is described as ready or paused."""
     name = task.ref if task.workflow and task.role == "step" else None
     fields = {
         "kind": "task", "id": task.id, "name": name, "task_type": task.spec.task_type, "queue": task.spec.queue, "status": task.status,
@@ -140,11 +141,13 @@ def _blocker(task: Task, ledger: Ledger, if_pending: str = "pending") -> _Blocke
     else:
         subject = f'step "{name}" (task {task.id}' if name else f"task {task.id} ({task.spec.task_type}"
         last_error = f"; last error: {_error_text(task)}" if task.error else ""
-        text = f"{subject}, {if_pending if task.status == 'pending' else _activity(task, ledger)}{last_error})"
+        text = f"{subject}, {_activity(task, ledger, with_wait_reason)}{last_error})"
     return _Blocker({field: value for field, value in fields.items() if value is not None}, text)
 
 
-def _activity(task: Task, ledger: Ledger) -> str:
+def _activity(task: Task, ledger: Ledger, with_wait_reason: bool) -> str:
+    if task.status == "pending":
+        return ("paused" if _reason(task, ledger) == "queue_paused" else "ready") if with_wait_reason else "pending"
     if task.status == "processing" or task.role == "root":
         return "running"
     if task.status == "scheduled":

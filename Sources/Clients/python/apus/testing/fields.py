@@ -137,7 +137,7 @@ class Reader:
         return None
 
     def whole(self, value: typing.Any, place: str, low: int, high: int) -> int | None:
-        if not self.a((int, float), value, place, "an integer from {low} to {high}"):
+        if not self.a((int, float), value, place, f"an integer from {low} to {high}"):
             return None
         if low <= value <= high and float(value).is_integer():
             return int(value)

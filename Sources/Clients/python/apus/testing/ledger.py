@@ -366,7 +366,7 @@ class Ledger:
         if not task.is_open:
             raise Problem("already-finished", f"task {task.id} has status {task.status}; only a waiting task can be changed", id=task.id)
         if due is not None and task.expires is not None and max(due, self.now) >= task.expires:
-            detail = "must be before the expiration time of task {task.id}"
+            detail = f"must be before the expiration time of task {task.id}"
             raise Problem("invalid-input", f"/run_at: must be before the expiration time of task {task.id}", [
                 {"pointer": "/run_at", "detail": detail}], id=task.id)
         task.spec.priority = priority or task.spec.priority

@@ -77,7 +77,7 @@ def hint(text: str, names: collections.abc.Iterable[str]) -> str:
     return f'; did you mean "{name}"?' if name else ""
 
 
-def unknown_types(types: list[str], known: collections.abc.Iterable[str], place: str, detail: str = "unknown") -> Problem:
+def unknown_types(types: list[str], known: collections.abc.Iterable[str], place: str, detail: str = "names an unknown task type") -> Problem:
     name = nearest(types[0], known)
     advice = f'did you mean "{name}"? To submit' if name else "to submit"
     return Problem(

@@ -102,7 +102,7 @@ class TaskRoutes(RouteBase):
         reader = Reader()
         payload = new_payload(body, reader) if isinstance(body, dict) else None
         if reader.errors:
-            raise Problem.of(reader.errors, "retry")
+            raise Problem.of(reader.errors, "retry request")
         self.retry(task, payload)
         return 200, task.document()
 

@@ -34,7 +34,7 @@ def new_payloads(body: typing.Any) -> dict[str, str]:
             if len(payloads) > _PAYLOADS:
                 reader.report(place, f"must list at most {_PAYLOADS} steps")
     if reader.errors:
-        raise Problem.of(reader.errors, "retry")
+        raise Problem.of(reader.errors, "retry request")
     return payloads
 
 
