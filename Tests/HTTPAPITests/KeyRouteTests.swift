@@ -18,13 +18,13 @@ import Testing
 
     @Test func theKeyIsRequiredOnlyWhenAllHaveOneInCommon() async throws {
         let cases: [([[String]?], String)] = [
-            ([["a"], nil], "keys of n1"), ([["a"], [], []], "no cluster key at n1, n2"),
-            ([["a"], ["b"]], "no key is at all"),
+            ([["a"], nil], "keys of n1"), ([["a"], [], []], "the cluster key is missing on n1, n2"),
+            ([["a"], ["b"]], "no key in common"),
         ]
         for (keys, words) in cases {
             try give(keys)
             let problem = try await api(.post, "/api/cluster/key/require").problem()
-            #expect(problem.status == 409 && problem.detail.contains(words) && problem.title.contains("cluster key"))
+            #expect(problem.status == 409 && problem.detail.contains(words) && problem.title.contains("Cluster key"))
             #expect(api.service.settings?.isSealed != true)
         }
         try give([["a", "b"], ["b"]])
@@ -45,14 +45,14 @@ import Testing
             try give([keys], isRequired: true)
             api.service.update { change(&$0.keys) }
             let advice = try await api(.get, "/api/cluster/key").decoded(as: KeyDocument.self).advice
-            #expect(advice.contains(words) && !advice.contains("can be removed") && !advice.contains("nothing is"))
+            #expect(advice.contains(words) && !advice.contains("can now remove") && !advice.contains("no action"))
         }
     }
 
     @Test func eachStepOfAnExchangeIsTold() async throws {
         let steps: [([[String]?], String)] = [
-            ([["a"], ["a"]], "nothing is to be done"), ([["a", "b"], ["a"]], "key b is not at n1"),
-            ([["a", "b"], ["a", "b"]], "the old one can be removed"), ([["b"], ["a", "b"]], "Keep b"),
+            ([["a"], ["a"]], "no action needed"), ([["a", "b"], ["a"]], "key b is missing on n1"),
+            ([["a", "b"], ["a", "b"]], "you can now remove the old key"), ([["b"], ["a", "b"]], "keep key b"),
         ]
         for (keys, words) in steps {
             try give(keys, isRequired: true)

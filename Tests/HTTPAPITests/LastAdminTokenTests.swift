@@ -15,7 +15,7 @@ import Testing
         api.pass(.seconds(61))
         #expect(await api(.delete, "/api/tokens/second", as: admin).status == 204)
         let refusal = await api(.delete, "/api/tokens/first", as: admin)
-        #expect(refusal.status == 409 && refusal.text.contains("last token with the scope admin"))
+        #expect(refusal.status == 409 && refusal.text.contains("is the last admin token"))
         api.gate.setRootTokens([GuardedRoutes.root])
         #expect(await api(.delete, "/api/tokens/first", as: admin).status == 204)
     }

@@ -209,7 +209,7 @@ import Testing
             try await errors(#"{"progress":2,"note":3,"checkpoint":\#(large),"row":1}"#, at: path).map {
                 String($0.prefix { $0 != ":" })
             } == ["/progress", "/note", "/checkpoint", "/row"])
-        #expect(try await errors(#"{"note":"half"}"#, at: path) == ["/progress: is required with a note"])
+        #expect(try await errors(#"{"note":"half"}"#, at: path) == [#"/progress: is required when "note" is set"#])
         api.service.update { $0.newsAnswer = .stop(.cancelled) }
         #expect(try await api(.post, path, body: "{}").status == 410)
         api.service.update { $0.newsAnswer = nil }

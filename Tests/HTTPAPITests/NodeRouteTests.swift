@@ -65,7 +65,7 @@ import Testing
         api.service.update { $0.recovery = nil }
         let answer = try await api(.get, "/api/cluster/recovery")
         #expect(answer.status == 503)
-        #expect(try answer.problem().detail.contains("knows of no cluster"))
+        #expect(try answer.problem().detail.contains("has not joined a cluster"))
     }
 
     @Test(arguments: [("drain", false), ("leave", true)])

@@ -145,9 +145,9 @@ import Testing
     @Test func aRefusalNamesHostAndTheSetting() async throws {
         let foreign = try #require(await Self.problem(.post, origin: "http://queue.example:81")).detail
         #expect(
-            foreign.contains("Host is \"127.0.0.1:8000\"") && foreign.contains("--public-url http://queue.example:81,"))
+            foreign.contains("on host \"127.0.0.1:8000\"") && foreign.contains("--public-url http://queue.example:81 "))
         let misdirected = try #require(await Self.problem(.get, host: "queue.example:81")).detail
-        #expect(misdirected.contains("Host is") && misdirected.contains("--public-url http://queue.example:81"))
+        #expect(misdirected.contains("does not accept the Host") && misdirected.contains("--public-url http://queue.example:81"))
     }
 
     @Test func sitesAreReadAsBrowsersWriteThem() {

@@ -54,10 +54,10 @@ import Testing
     @Test(arguments: [
         ("created_after=yesterday", "?created_after", "RFC 3339"), ("created_before=", "?created_before", "RFC 3339"),
         ("created_after=2027-01-15T08:00:00Z&created_before=2027-01-15T08:00:00Z", "?created_before", "later than"),
-        ("metadata.=1", "?metadata.", "1...64 bytes"), ("metadata=1", "?metadata", "unknown"),
-        ("metadata." + String(repeating: "k", count: 65) + "=1", "?metadata.", "1...64 bytes"),
+        ("metadata.=1", "?metadata.", "1 to 64 bytes"), ("metadata=1", "?metadata", "is not a known query parameter"),
+        ("metadata." + String(repeating: "k", count: 65) + "=1", "?metadata.", "1 to 64 bytes"),
         ("metadata.k=" + String(repeating: "v", count: 513), "?metadata.k", "at most 512 bytes"),
-        ("metadata.k=1&metadata.k=2", "?metadata.k", "given twice"),
+        ("metadata.k=1&metadata.k=2", "?metadata.k", "must not appear more than once"),
         ("queue=" + String(repeating: "q", count: 64), "?queue", "at most 63 bytes"),
         ("task_type=" + String(repeating: "t", count: 64), "?task_type", "at most 63 bytes"),
         ((0...16).map { "metadata.k\($0)=1" }.joined(separator: "&"), "?metadata.", "16 times"),
@@ -123,9 +123,9 @@ import Testing
 
     @Test(arguments: [
         ("node-22", OrderOutcome.unknownNode([Samples.node(1), Samples.node(2)]), 404, "did you mean \"node-2\""),
-        ("zebra", .unknownNode([Samples.node(1), Samples.node(2)]), 404, "there are node-1, node-2"),
-        ("NODE", .done, 404, "no name of a node"), ("node-2", .unavailable("it is away"), 503, "it is away"),
-        ("node-2", .impossible, 409, "decides by itself"),
+        ("zebra", .unknownNode([Samples.node(1), Samples.node(2)]), 404, "the members are node-1, node-2"),
+        ("NODE", .done, 404, "is not a valid node name"), ("node-2", .unavailable("it is away"), 503, "it is away"),
+        ("node-2", .impossible, 409, "controls its log level"),
     ])
     func whoCannotBeToldIsSaid(node: String, outcome: OrderOutcome, status: Int, reason: String) async throws {
         api.service.update { $0.order = outcome }

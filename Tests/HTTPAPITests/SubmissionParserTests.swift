@@ -125,95 +125,95 @@ private func expected(_ change: (inout TaskSpec) -> Void) -> TaskSpec {
     }
 
     @Test(arguments: [
-        (#""priority":0"#, "/priority", "must be 1...10, got 0"),
-        (#""priority":11"#, "/priority", "must be 1...10, got 11"),
-        (#""priority":5.5"#, "/priority", "must be 1...10, got 5.5"),
-        (#""priority":1e999"#, "/priority", "must be 1...10, got a number that is too large"),
-        (#""priority":-1e999"#, "/priority", "must be 1...10, got a number that is too large"),
+        (#""priority":0"#, "/priority", "must be an integer from 1 to 10, got 0"),
+        (#""priority":11"#, "/priority", "must be an integer from 1 to 10, got 11"),
+        (#""priority":5.5"#, "/priority", "must be an integer from 1 to 10, got 5.5"),
+        (#""priority":1e999"#, "/priority", "must be an integer from 1 to 10, got a number that is too large"),
+        (#""priority":-1e999"#, "/priority", "must be an integer from 1 to 10, got a number that is too large"),
         (#""priority":"urgent""#, "/priority", #"must be one of "low", "normal", "high", "critical", got "urgent""#),
-        (#""priority":true"#, "/priority", "must be a whole number, got a boolean"),
-        (#""queue":"""#, "/queue", #"must match [a-z0-9][a-z0-9._-]{0,62}, got """#),
-        (#""queue":"Mail""#, "/queue", #"must match [a-z0-9][a-z0-9._-]{0,62}, got "Mail""#),
+        (#""priority":true"#, "/priority", "must be an integer from 1 to 10, got a boolean"),
+        (#""queue":"""#, "/queue", #"\#(nameRule), got """#),
+        (#""queue":"Mail""#, "/queue", #"\#(nameRule), got "Mail""#),
         (#""queue":7"#, "/queue", "must be a string, got a number"),
-        (#""max_retries":101"#, "/max_retries", "must be 0...100, got 101"),
-        (#""max_retries":-1"#, "/max_retries", "must be 0...100, got -1"),
-        (#""max_retries":"3""#, "/max_retries", "must be a whole number, got a string"),
+        (#""max_retries":101"#, "/max_retries", "must be an integer from 0 to 100, got 101"),
+        (#""max_retries":-1"#, "/max_retries", "must be an integer from 0 to 100, got -1"),
+        (#""max_retries":"3""#, "/max_retries", "must be an integer from 0 to 100, got a string"),
         (#""retry":3"#, "/retry", "must be an object, got a number"),
         (
             #""retry":{"backoff":"cubic"}"#, "/retry/backoff",
             #"must be one of "exponential", "linear", "fixed", "none", got "cubic""#
         ),
-        (#""retry":{"base":-1}"#, "/retry/base", "must be 0...2592000 seconds, got -1"),
-        (#""retry":{"max":2592001}"#, "/retry/max", "must be 0...2592000 seconds, got 2592001"),
-        (#""retry":{"jitter":1.01}"#, "/retry/jitter", "must be 0...1, got 1.01"),
-        (#""retry":{"jiter":1}"#, "/retry/jiter", #"unknown field "jiter", did you mean "jitter"?"#),
-        (#""retry":{"base":1,"base":1}"#, "/retry/base", "given twice"),
-        (#""timeout":0"#, "/timeout", "must be 0.001...86400 seconds, got 0"),
-        (#""timeout":86400.1"#, "/timeout", "must be 0.001...86400 seconds, got 86400.1"),
-        (#""timeout":1e308"#, "/timeout", "must be 0.001...86400 seconds, got 1e+308"),
+        (#""retry":{"base":-1}"#, "/retry/base", "must be from 0 to 2592000 seconds, got -1"),
+        (#""retry":{"max":2592001}"#, "/retry/max", "must be from 0 to 2592000 seconds, got 2592001"),
+        (#""retry":{"jitter":1.01}"#, "/retry/jitter", "must be a number from 0 to 1, got 1.01"),
+        (#""retry":{"jiter":1}"#, "/retry/jiter", #"is not a known field; did you mean "jitter"?"#),
+        (#""retry":{"base":1,"base":1}"#, "/retry/base", "must not appear more than once"),
+        (#""timeout":0"#, "/timeout", "must be from 0.001 to 86400 seconds, got 0"),
+        (#""timeout":86400.1"#, "/timeout", "must be from 0.001 to 86400 seconds, got 86400.1"),
+        (#""timeout":1e308"#, "/timeout", "must be from 0.001 to 86400 seconds, got 1e+308"),
         (#""timeout":"10""#, "/timeout", "must be a number of seconds, got a string"),
-        (#""delay":-0.1"#, "/delay", "must be 0...31536000 seconds, got -0.1"),
-        (#""delay":31536000.1"#, "/delay", "must be 0...31536000 seconds, got 31536000.1"),
+        (#""delay":-0.1"#, "/delay", "must be from 0 to 31536000 seconds, got -0.1"),
+        (#""delay":31536000.1"#, "/delay", "must be from 0 to 31536000 seconds, got 31536000.1"),
         (
             #""run_at":"tomorrow""#, "/run_at",
-            #"must be a date and time of RFC 3339, such as "2030-01-31T23:59:59Z", got "tomorrow""#
+            #"must be an RFC 3339 timestamp such as "2030-01-31T23:59:59Z", got "tomorrow""#
         ),
         (
             #""run_at":1"#, "/run_at",
-            #"must be a date and time of RFC 3339, such as "2030-01-31T23:59:59Z", got a number"#
+            #"must be an RFC 3339 timestamp such as "2030-01-31T23:59:59Z", got a number"#
         ),
-        (#""run_at":"2028-01-15T08:00:01Z""#, "/run_at", "must be within 31536000 seconds from now"),
-        (#""delay":1,"run_at":"2027-01-15T08:00:10Z""#, "/run_at", #""delay" is given too: give one of them"#),
-        (#""expires_in":0"#, "/expires_in", "must be 0.001...31536000 seconds, got 0"),
-        (#""expires_in":5,"delay":5"#, "/expires_in", "it would expire before it may start"),
+        (#""run_at":"2028-01-15T08:00:01Z""#, "/run_at", "must be at most 31536000 seconds in the future"),
+        (#""delay":1,"run_at":"2027-01-15T08:00:10Z""#, "/run_at", #"cannot be combined with "delay""#),
+        (#""expires_in":0"#, "/expires_in", "must be from 0.001 to 31536000 seconds, got 0"),
+        (#""expires_in":5,"delay":5"#, "/expires_in", "must be later than the task's start time"),
         (
             #""expires_at":"2027-01-15T08:00:00Z""#, "/expires_at",
-            "must be in the future; it is 2027-01-15T08:00:00.000Z now"
+            "must be in the future; the current time is 2027-01-15T08:00:00.000Z"
         ),
-        (#""expires_at":"2029-01-15T08:00:00Z""#, "/expires_at", "must be within 31536000 seconds from now"),
+        (#""expires_at":"2029-01-15T08:00:00Z""#, "/expires_at", "must be at most 31536000 seconds in the future"),
         (
             #""expires_in":5,"expires_at":"2027-01-15T09:00:00Z""#, "/expires_at",
-            #""expires_in" is given too: give one of them"#
+            #"cannot be combined with "expires_in""#
         ),
         (
             #""delivery":"exactly_once""#, "/delivery",
             #"must be one of "at_least_once", "at_most_once", got "exactly_once""#
         ),
-        (#""result_ttl":0"#, "/result_ttl", "must be 0.001...31536000 seconds, got 0"),
+        (#""result_ttl":0"#, "/result_ttl", "must be from 0.001 to 31536000 seconds, got 0"),
         (#""metadata":[]"#, "/metadata", "must be an object, got an array"),
         (#""metadata":{"a":1}"#, "/metadata/a", "must be a string, got a number"),
         (#""metadata":{"a":null}"#, "/metadata/a", "must be a string, got null"),
-        (#""metadata":{"":"x"}"#, "/metadata/", "the key must be 1...64 bytes, got 0"),
-        (#""metadata":{"a":"x","\u0061":"y"}"#, "/metadata/a", "given twice"),
-        (#""priorty":1"#, "/priorty", #"unknown field "priorty", did you mean "priority"?"#),
-        (#""zzzzzzzz":1"#, "/zzzzzzzz", #"unknown field "zzzzzzzz""#),
-        (#""a/b~c":1"#, "/a~1b~0c", #"unknown field "a/b~c""#),
-        (#""queue":"a","queue":"a""#, "/queue", "given twice"),
-        (#""queue":"a","\u0071ueue":"a""#, "/queue", "given twice"),
-        (#""name":"t""#, "/name", #""task_type" and "name" are the same field: give one of them"#),
-        (#""payload":1,"data":1"#, "/data", #""payload" and "data" are the same field: give one of them"#),
-        (#""idempotency_key":"""#, "/idempotency_key", "must be 1...255 bytes, got 0"),
+        (#""metadata":{"":"x"}"#, "/metadata/", "must have a key of 1 to 64 bytes, got 0"),
+        (#""metadata":{"a":"x","\u0061":"y"}"#, "/metadata/a", "must not appear more than once"),
+        (#""priorty":1"#, "/priorty", #"is not a known field; did you mean "priority"?"#),
+        (#""zzzzzzzz":1"#, "/zzzzzzzz", "is not a known field"),
+        (#""a/b~c":1"#, "/a~1b~0c", "is not a known field"),
+        (#""queue":"a","queue":"a""#, "/queue", "must not appear more than once"),
+        (#""queue":"a","\u0071ueue":"a""#, "/queue", "must not appear more than once"),
+        (#""name":"t""#, "/name", #"is an alias of "task_type"; set only one of them"#),
+        (#""payload":1,"data":1"#, "/data", #"is an alias of "payload"; set only one of them"#),
+        (#""idempotency_key":"""#, "/idempotency_key", "must be 1 to 255 bytes long, got 0"),
         (#""ordering_key":5"#, "/ordering_key", "must be a string, got a number"),
         (
             #""idempotency_window":5"#, "/idempotency_window",
-            "there is no idempotency_key, in the body or as a header"
+            "requires idempotency_key or an Idempotency-Key header"
         ),
         (
             #""idempotency_key":"k","idempotency_window":0"#, "/idempotency_window",
-            "must be 0.001...31536000 seconds, got 0"
+            "must be from 0.001 to 31536000 seconds, got 0"
         ),
-        (#""fairness_key":"""#, "/fairness_key", "must be 1...255 bytes, got 0"),
-        (#""depends_on":"x""#, "/depends_on", "must be an array of task ids, got a string"),
-        (#""depends_on":[1]"#, "/depends_on/0", "must be the id of a task, got a number"),
-        (#""depends_on":[null]"#, "/depends_on/0", "must be the id of a task, got null"),
-        (#""depends_on":["x"]"#, "/depends_on/0", #"must be the id of a task (a UUID), got "x""#),
+        (#""fairness_key":"""#, "/fairness_key", "must be 1 to 255 bytes long, got 0"),
+        (#""depends_on":"x""#, "/depends_on", "must be an array of task IDs, got a string"),
+        (#""depends_on":[1]"#, "/depends_on/0", "must be a task ID, got a number"),
+        (#""depends_on":[null]"#, "/depends_on/0", "must be a task ID, got null"),
+        (#""depends_on":["x"]"#, "/depends_on/0", #"must be a task ID (a UUID), got "x""#),
         (
             #""depends_on":["01900000-0000-7000-8000-000000000001","01900000-0000-7000-8000-000000000001"]"#,
-            "/depends_on/1", "given twice"
+            "/depends_on/1", "must not appear more than once"
         ),
         (
             #""on_dependency_failure":"run""#, "/on_dependency_failure",
-            #""depends_on" names no task: leave it out, or name some"#
+            #"requires at least one task in "depends_on""#
         ),
         (
             #""depends_on":["01900000-0000-7000-8000-000000000001"],"on_dependency_failure":"x""#,
@@ -221,7 +221,7 @@ private func expected(_ change: (inout TaskSpec) -> Void) -> TaskSpec {
         ),
         (
             #""callback_url":"ftp://x""#, "/callback_url",
-            "must begin with http:// or https://, got \"ftp://x\""
+            "must start with http:// or https://, got \"ftp://x\""
         ),
         (#""callback_url":7"#, "/callback_url", "must be a URL such as \"https://example.com/done\", got a number"),
     ])
@@ -233,8 +233,8 @@ private func expected(_ change: (inout TaskSpec) -> Void) -> TaskSpec {
 
     @Test(arguments: [
         ("{}", "/task_type", "is required"), (#"{"type":null}"#, "/task_type", "is required"),
-        (#"{"name":""}"#, "/name", #"must be 1...63 bytes without control characters, got """#),
-        (#"{"type":"a\tb"}"#, "/type", "must be 1...63 bytes without control characters, got \"a\tb\""),
+        (#"{"name":""}"#, "/name", #"must be 1 to 63 bytes long, without control characters, got """#),
+        (#"{"type":"a\tb"}"#, "/type", "must be 1 to 63 bytes long, without control characters, got \"a\tb\""),
         (#"{"task_type":1}"#, "/task_type", "must be a string, got a number"),
         ("[]", "", #"must be an object with a "task_type", got an array"#),
     ])
@@ -281,7 +281,7 @@ private func expected(_ change: (inout TaskSpec) -> Void) -> TaskSpec {
         #expect(spec?.dependencies == TaskDependencies(parents: Array(ids.prefix(100)), onFailure: .cancel))
         #expect(try parse(member: "\"depends_on\":[]").spec?.dependencies == TaskDependencies.none)
         let errors = try parse(member: "\"depends_on\":[\(list(101))]").errors
-        #expect(errors == [.init(pointer: "/depends_on", detail: "must name at most 100 tasks")])
+        #expect(errors == [.init(pointer: "/depends_on", detail: "must list at most 100 tasks")])
     }
 
     @Test func everyNameOfAFieldIsKnown() {

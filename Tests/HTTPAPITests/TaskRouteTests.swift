@@ -130,10 +130,10 @@ import Testing
         if case .unconfirmed(let id) = refusal { #expect(problem.id == id) }
         if case .unknownParents = refusal { #expect(problem.errors.map(\.pointer) == ["/depends_on/1"]) }
         if case .keysFull = refusal {
-            #expect(problem.detail.contains("node-2, which decides about this idempotency key"))
+            #expect(problem.detail.contains("node-2 is responsible for this idempotency key"))
         }
-        if case .diskFull = refusal { #expect(problem.detail.contains("free space in /var/a of node-1")) }
-        if case .unknownTaskType = refusal { #expect(problem.detail.contains(#""ecko", did you mean "echo"?"#)) }
+        if case .diskFull = refusal { #expect(problem.detail.contains("free up space in /var/a on node-1")) }
+        if case .unknownTaskType = refusal { #expect(problem.detail.contains(#""ecko"; did you mean "echo"?"#)) }
     }
 
     // MARK: Waiting
@@ -187,7 +187,7 @@ import Testing
         #expect(TopicParser.task(of: subscription, now: Samples.time, settings: settings)?.submittedBy == "ada")
         for wrong in ["", String(repeating: "a", count: 129)] {
             let refused = try await api.submit("{\"task_type\":\"t\",\"submitted_by\":\"\(wrong)\"}")
-            #expect(try refused.problem().errors.first?.detail == "must be 1...128 bytes, got \(wrong.count)")
+            #expect(try refused.problem().errors.first?.detail == "must be 1 to 128 bytes long, got \(wrong.count)")
         }
     }
 

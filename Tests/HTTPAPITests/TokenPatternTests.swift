@@ -40,7 +40,7 @@ import Testing
             let path = route.path.replacing("{id}", with: "\(Samples.id)").replacing(
                 "{lease}", with: "\(Samples.lease)")
             let problem = try await api(route.method, path, as: token, body: "{}").problem()
-            #expect(problem.detail.hasPrefix("no task \(Samples.id)"), "\(route.method) \(route.path)")
+            #expect(problem.detail.hasPrefix("task \(Samples.id) not found"), "\(route.method) \(route.path)")
         }
         let outcomes = #"[{"lease":"\#(Samples.lease)","result":1}]"#
         #expect(await api(.post, "/api/leases/outcomes", as: token, body: outcomes).status == 404)

@@ -197,6 +197,6 @@ import Testing
         let answer = try await send(.post, "/api/topics/x", "{}")
         #expect(answer.status == 422)
         let problem = try answer.decoded(as: ProblemDocument.self)
-        #expect(problem.type == "/docs#unknown-task-type" && problem.detail.contains("the subscriptions \"a\" need"))
+        #expect(problem.type == "/docs#unknown-task-type" && problem.detail.contains("in subscription \"a\";"))
     }
 }

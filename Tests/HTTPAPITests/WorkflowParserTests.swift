@@ -78,20 +78,20 @@ import Testing
             (#"{"tasks":[{"ref":"a","task_type":"t","priority":11}]}"#, "/tasks/0/priority", nil),
             (
                 #"{"tasks":[{"ref":"a","task_type":"t"},{"ref":"a","task_type":"t"}]}"#, "/tasks/1/ref",
-                #"two tasks are called "a""#
+                #"must be unique, but another step also has the ref "a""#
             ),
             (
                 #"{"tasks":[{"ref":"alpha","task_type":"t"},{"ref":"b","task_type":"t","depends_on":["alpa"]}]}"#,
-                "/tasks/1/depends_on/0", #"no task of this workflow is called "alpa", did you mean "alpha"?"#
+                "/tasks/1/depends_on/0", #"refers to "alpa", which is not a step of this workflow; did you mean "alpha"?"#
             ),
             (
                 #"{"tasks":[{"ref":"a","task_type":"t","depends_on":["c"]},{"ref":"b","task_type":"t","depends_on":["a"]},"#
                     + #"{"ref":"c","task_type":"t","depends_on":["b"]},{"ref":"d","task_type":"t","depends_on":["c"]}]}"#,
-                "/tasks/0/depends_on", "a cycle: a -> b -> c -> a"
+                "/tasks/0/depends_on", "creates a dependency cycle: a -> b -> c -> a"
             ),
             (
                 #"{"tasks":[{"ref":"a","task_type":"t","depends_on":["a"]}]}"#, "/tasks/0/depends_on",
-                "a cycle: a -> a"
+                "creates a dependency cycle: a -> a"
             ),
             (#"{"tasks":[{"ref":"a","task_type":"t"}],"on_sucess":{}}"#, "/on_sucess", nil),
             (
@@ -100,19 +100,19 @@ import Testing
             ),
             (
                 #"{"tasks":[{"ref":"a","task_type":"t","gather":"any"}]}"#, "/tasks/0/gather",
-                "\"depends_on\" names no task"
+                "requires at least one task in \"depends_on\""
             ),
             (#"{"tasks":[{"ref":"a","task_type":"t"}],"chain":[{"task_type":"t"}]}"#, "/chain", nil),
             (#"{"tasks":[{"ref":"a","task_type":"t"}],"gather":{"task_type":"t","policy":2}}"#, "/gather/gather", nil),
             (#"{"chain":[{"task_type":"t"},{"task_type":"t","depends_on":["1"]}]}"#, "/chain/1/depends_on", nil),
             (
                 #"{"tasks":[{"ref":"a","task_type":"t","depends_on":["0000019B-0000-7000-8000-00000000000A","0000019b-0000-7000-8000-00000000000a"]}]}"#,
-                "/tasks/0/depends_on/1", "given twice"
+                "/tasks/0/depends_on/1", "must not appear more than once"
             ),
             (
                 "{\"chain\":[" + Array(repeating: #"{"task_type":"t"}"#, count: 1000).joined(separator: ",")
                     + #"],"gather":{"task_type":"t"}}"#, "/gather",
-                "is one task too many: a workflow may have 1000, this one included"
+                "exceeds the limit of 1000 tasks per workflow, which includes the gather task"
             ),
         ] as [(String, String, String?)])
     func whatIsWrongIsNamed(body: String, pointer: String, detail: String?) {

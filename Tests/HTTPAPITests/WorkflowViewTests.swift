@@ -125,6 +125,6 @@ import Testing
         #expect(graph.boxes.map(\.after) == [[], [0]])
         #expect(graph.heldBy?.name == "b" && graph.heldBy?.text == "failed, E: no")
         api.service.update { $0.workflow = .failure(.archived(Array("{".utf8))) }
-        #expect(try await api(.get, path).problem().detail.contains("damaged"))
+        #expect(try await api(.get, path).problem().detail.contains("is corrupt"))
     }
 }
