@@ -65,7 +65,11 @@ import Testing
             try await server.connected { client in
                 let hello = try await Self.listen(client)
                 #expect(hello.resumed == false)
-                #expect(hello.can == ["max_age", "search", "waiting", "errors", "workflows", "past", "troubles", "alerts", "archive", "approvals", "paused_workflows", "time_range"])
+                #expect(
+                    hello.can == [
+                        "max_age", "search", "waiting", "errors", "workflows", "past", "troubles", "alerts", "archive",
+                        "approvals", "paused_workflows", "time_range",
+                    ])
                 #expect(hello.members?.map(\.http) == ["http://127.0.0.1:8001", "http://127.0.0.1:8002"])
                 #expect(try await Self.next("cluster", of: client).node == "node-1")
                 server.service.update { $0.pulse.members[1].state = .dead }

@@ -147,7 +147,9 @@ import Testing
         #expect(
             foreign.contains("on host \"127.0.0.1:8000\"") && foreign.contains("--public-url http://queue.example:81 "))
         let misdirected = try #require(await Self.problem(.get, host: "queue.example:81")).detail
-        #expect(misdirected.contains("does not accept the Host") && misdirected.contains("--public-url http://queue.example:81"))
+        #expect(
+            misdirected.contains("does not accept the Host")
+                && misdirected.contains("--public-url http://queue.example:81"))
     }
 
     @Test func sitesAreReadAsBrowsersWriteThem() {

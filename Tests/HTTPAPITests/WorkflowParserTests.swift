@@ -82,7 +82,8 @@ import Testing
             ),
             (
                 #"{"tasks":[{"ref":"alpha","task_type":"t"},{"ref":"b","task_type":"t","depends_on":["alpa"]}]}"#,
-                "/tasks/1/depends_on/0", #"refers to "alpa", which is not a step of this workflow; did you mean "alpha"?"#
+                "/tasks/1/depends_on/0",
+                #"refers to "alpa", which is not a step of this workflow; did you mean "alpha"?"#
             ),
             (
                 #"{"tasks":[{"ref":"a","task_type":"t","depends_on":["c"]},{"ref":"b","task_type":"t","depends_on":["a"]},"#

@@ -149,7 +149,7 @@ extension API {
         case .superseded:
             let successor =
                 task?.spec.isSignal == true
-                ? "a newer task represents its signal"
+                ? "a newer task for the same signal replaced it"
                 : task?.spec.unique != nil
                     ? "a newer submission with the same deduplication key replaced it"
                     : "its workflow has since been retried"

@@ -320,7 +320,7 @@ struct WorkflowParser {
             guard names.count < Limits.dependencies else {
                 try reader.parser.skipValue()
                 if names.count == Limits.dependencies {
-                    reader.report(pointer, "must name at most \(Limits.dependencies) tasks")
+                    reader.report(pointer, "must list at most \(Limits.dependencies) tasks")
                     names.append("")
                 }
                 continue
