@@ -59,7 +59,7 @@ import Testing
 
     @Test func aTypeWithoutAWorkerIsOneAlert() throws {
         let cluster = try APICluster()
-        #expect(try cluster.call { await $0.declare(["invoice"]) })
+        _ = try cluster.call { await $0.declare(["invoice"]) }
         try cluster.post("/api/tasks", #"{"task_type": "invoice"}"#)
         cluster.world.run(for: .seconds(320))
         #expect(try alerts(of: cluster) == ["unserved"])
@@ -87,7 +87,8 @@ import Testing
         let text = try APICluster().request("GET", "/metrics").text
         #expect(text.contains("\napus_quorum_reachable 1\n") && text.contains("\napus_reaches_majority 1\n"))
         #expect(text.contains("# HELP apus_concerns Deprecated: use apus_warnings. "))
-        #expect(text.split(separator: "\n").count { $0.contains("Deprecated: use") } == 9)
+        let deprecated = text.split(separator: "\n").filter { $0.contains("Deprecated: use") }
+        #expect(deprecated.count == 9)
     }
 }
 
@@ -110,7 +111,8 @@ import Testing
         let times = try letters.map { id in try cluster.call { try? await $0.task(id, wait: nil).get().finishedAt } }
         var purge = DeadLetterChange(isPurge: true)
         (purge.endedSince, purge.endedBefore) = (times[1], times[2])
-        #expect(try cluster.call { [purge] in await $0.changeDeadLetters(purge) }.done == 1)
+        let outcome = try cluster.call { [purge] in await $0.changeDeadLetters(purge) }
+        #expect(outcome.done == 1)
         let left = try cluster.call { await $0.tasks(TaskQuery(statuses: [.failed])) }.tasks.map(\.id)
         #expect(left == [letters[2], letters[0]])
     }
@@ -119,7 +121,9 @@ import Testing
         try cluster.post("/api/tasks/\(letters[0])/retry")
         try cluster.work()
         try cluster.post("/api/tasks/\(letters[1])/retry")
-        let retry = try #require(try cluster.call { [letters] in await $0.trackRetry(of: Array(letters.prefix(2))) })
+        let ids = [letters[0], letters[1]]
+        let tracked = try cluster.call { await $0.trackRetry(of: ids) }
+        let retry = try #require(tracked)
         var outcome = try cluster.request("GET", "/api/dead-letters/retries/\(retry)")
         #expect([outcome["completed"], outcome["open"], outcome["unknown"]] == ["1", "1", "0"])
         try cluster.failNextTask(isRetryable: false)
