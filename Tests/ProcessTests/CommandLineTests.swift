@@ -52,10 +52,10 @@ extension ProcessTests {
         private func story() async throws {
             try await apus("status", code: 2)
             let up = try await apus("up", "3", "--ports", "auto", "--slots", "2")
-            #expect(up.contains("Redis started on port"))
-            #expect(up.contains("3 of 3 started nodes ready"))
+            #expect(up.contains("Started Redis on port"))
+            #expect(up.contains("3 nodes ready after"))
             try await awaitStatus(0)
-            #expect(try await apus("up", "3").contains("running already: node-1, node-2, node-3"))
+            #expect(try await apus("up", "3").contains("Already running: node-1, node-2, node-3"))
 
             let id = try await apus("submit", "echo", #"{"a": [1, 2]}"#).prefix(36)
             let task = try await apus("get", String(id), "--wait")
@@ -64,27 +64,27 @@ extension ProcessTests {
             #expect(many.contains("50 completed"), "\(many)")
             #expect(try await apus("submit", "noop", "--wait").contains("result    null"))
             #expect(try await apus("list", "--limit", "10", "--status", "completed").contains("sleep"))
-            #expect(try await apus("workers").contains("6 slots"))
+            #expect(try await apus("workers").contains("of 6 busy"))
             #expect(try await apus("queues").contains("default"))
             #expect(try await apus("submit", "ecko", code: 1).contains("echo"))
             #expect(try await apus("submit", "echo", "{", code: 1).contains("not valid JSON"))
             try await scripts()
 
-            #expect(try await apus("kill", "node-2").contains("killed node-2"))
-            #expect(try await status(code: 1).contains("node-2 (here): killed"))
+            #expect(try await apus("kill", "node-2").contains("Killed node-2"))
+            #expect(try await status(code: 1).contains("node-2: killed"))
             #expect(try await apus("kill", "2", code: 1).contains("not running"))
-            #expect(try await apus("pause", "3").contains("paused node-3"))
-            #expect(try await status(code: 1).contains("node-3 (here): paused"))
-            #expect(try await apus("resume", "3").contains("resumed node-3"))
-            #expect(try await apus("restart", "2").contains("started node-2"))
+            #expect(try await apus("pause", "3").contains("Paused node-3"))
+            #expect(try await status(code: 1).contains("node-3: paused"))
+            #expect(try await apus("resume", "3").contains("Resumed node-3"))
+            #expect(try await apus("restart", "2").contains("Started node-2"))
             try await awaitStatus(0)
             #expect(try await apus("drain", "1").contains("draining"))
             #expect(try await apus("logs", "1", "-n", "5").isEmpty == false)
 
             let state = try ClusterFolder(environment: ["APUS_HOME": home]).require()
             let down = try await apus("down", "--wipe")
-            #expect(down.contains("stopped node-1, node-2, node-3") && down.contains("stopped Redis"), "\(down)")
-            #expect(!down.contains("killed"), "all left by themselves: \(down)")
+            #expect(down.contains("Stopped node-1, node-2, node-3") && down.contains("Stopped Redis"), "\(down)")
+            #expect(!down.lowercased().contains("killed"), "all left by themselves: \(down)")
             #expect(state.nodes.allSatisfy { $0.process?.isAlive != true } && state.redis?.process?.isAlive != true)
             #expect(try FileManager.default.contentsOfDirectory(atPath: home).sorted() == ["callback-secrets", "lock"])
         }
@@ -95,13 +95,15 @@ extension ProcessTests {
             #expect(types.hasPrefix("TYPE ") && types.contains("\nsleep ") && !types.contains("\u{1B}"), "\(types)")
             #expect(try await apus("top", "--by", "node").contains("\nnode-3 "))
             for signal in [SIGINT, SIGTERM] { try await top(endedBy: signal) }
-            let watch = try await piped("status --watch | head -n 20")
-            #expect(watch.count { $0.hasPrefix("cluster ") } > 1, "until its reader leaves: \(watch)")
+            let watch = try await piped("status --watch | head -n 40")
+            #expect(watch.count { $0.hasPrefix("Cluster: ") } > 1, "until its reader leaves: \(watch)")
 
             #expect(try await apus("queues", "set", "default", "weight=2", "--json").contains(#""weight":2"#))
             #expect(try await apus("schedule", "set", "tick", "noop", "--every", "1h", "--json").hasPrefix("{"))
             #expect(try await apus("schedule", "delete", "tick", "--json") == "")
-            #expect(try await apus("log-level", "2", "debug", "--for", "1m") == "node-2 logs from debug up, for 60 s\n")
+            #expect(
+                try await apus("log-level", "2", "debug", "--for", "1m")
+                    == "Log level of node-2 set to debug for 60s.\n")
             #expect(try await apus("log-level", "2", "loud", code: 1).contains("debug"))
         }
 
@@ -117,7 +119,7 @@ extension ProcessTests {
                 script, ["--quiet", "--flush", "--return", "--command", "exec '\(Binary.path())' top", "/dev/null"],
                 environment: Binary.environment.merging(["APUS_HOME": home, "TERM": "xterm"]) { $1 }, log: log)
             let isDrawn = try await eventually(within: .seconds(20), every: .milliseconds(20)) {
-                screen().contains("SHARE OF TIME")
+                screen().contains("SLOT TIME")
             }
             #expect(isDrawn && screen().hasPrefix("\u{1B}[?1049h"), "\(screen())")
             let children = "/proc/\(terminal.pid)/task/\(terminal.pid)/children"

@@ -27,13 +27,13 @@ actor WatchClient {
             let answer = try? await ClusterClient.send(.get, path, to: node, limit: Self.patience),
             answer.status == 200
         {
-            return try answer.document(as: type)
+            return try answer.exactDocument(as: type)
         }
         node = nil
         if let refresh { client = try refresh() }
         let answer = try await client.first(path, within: Self.longestPatience) { $0.status == 200 }
         if answer.status == 200 { node = answer.url }
-        return try answer.document(as: type)
+        return try answer.exactDocument(as: type)
     }
 
     /// Asks for a change, of one node that is there: nothing is sent twice.

@@ -38,7 +38,11 @@ struct Why: AsyncParsableCommand {
             subject = blocker.id.map { "task \($0)" } ?? "a task that this token cannot read"
             details = [blocker.name.map { "step \($0)" }, blocker.taskType, blocker.status.map { statusText($0) }]
         } else if blocker.kind == "limit" {
-            subject = name.replacing("_", with: " ")
+            let limits = [
+                "queue_paused": "paused queue", "type_limit": "per-node concurrency limit",
+                "concurrency": "concurrency limit", "breaker_open": "circuit breaker",
+            ]
+            subject = limits[name] ?? name.replacing("_", with: " ")
             let value = blocker.value.map { "set to " + String(decoding: JSONWriter.bytes(of: $0), as: UTF8.self) }
             details = [blocker.queue.map { "queue \($0)" }, blocker.taskType.map { "type \($0)" }, value]
         }
