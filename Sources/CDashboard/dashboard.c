@@ -21,6 +21,9 @@ static const unsigned char api_js[] = {
 static const unsigned char app_js[] = {
 #embed "page/app.js"
 };
+static const unsigned char approvals_js[] = {
+#embed "page/approvals.js"
+};
 static const unsigned char dom_js[] = {
 #embed "page/dom.js"
 };
@@ -47,6 +50,9 @@ static const unsigned char icon_svg[] = {
 };
 static const unsigned char index_html[] = {
 #embed "page/index.html"
+};
+static const unsigned char json_js[] = {
+#embed "page/json.js"
 };
 static const unsigned char kit_js[] = {
 #embed "page/kit.js"
@@ -105,6 +111,12 @@ static const unsigned char task_js[] = {
 static const unsigned char tasks_js[] = {
 #embed "page/tasks.js"
 };
+static const unsigned char timerange_js[] = {
+#embed "page/timerange.js"
+};
+static const unsigned char topics_js[] = {
+#embed "page/topics.js"
+};
 static const unsigned char types_js[] = {
 #embed "page/types.js"
 };
@@ -121,6 +133,7 @@ static const struct dashboard_file files[] = {
     {"alerts.js", alerts_js, sizeof alerts_js},
     {"api.js", api_js, sizeof api_js},
     {"app.js", app_js, sizeof app_js},
+    {"approvals.js", approvals_js, sizeof approvals_js},
     {"dom.js", dom_js, sizeof dom_js},
     {"errors.js", errors_js, sizeof errors_js},
     {"failover.js", failover_js, sizeof failover_js},
@@ -130,6 +143,7 @@ static const struct dashboard_file files[] = {
     {"history.js", history_js, sizeof history_js},
     {"icon.svg", icon_svg, sizeof icon_svg},
     {"index.html", index_html, sizeof index_html},
+    {"json.js", json_js, sizeof json_js},
     {"kit.js", kit_js, sizeof kit_js},
     {"list.js", list_js, sizeof list_js},
     {"login.js", login_js, sizeof login_js},
@@ -149,6 +163,8 @@ static const struct dashboard_file files[] = {
     {"submit.js", submit_js, sizeof submit_js},
     {"task.js", task_js, sizeof task_js},
     {"tasks.js", tasks_js, sizeof tasks_js},
+    {"timerange.js", timerange_js, sizeof timerange_js},
+    {"topics.js", topics_js, sizeof topics_js},
     {"types.js", types_js, sizeof types_js},
     {"workers.js", workers_js, sizeof workers_js},
     {"workflows.js", workflows_js, sizeof workflows_js},

@@ -4,10 +4,11 @@ import {
   all,
   cause,
   dialog,
+  exact,
+  facts,
   field,
   get,
   h,
-  hour,
   iso,
   notice,
   now,
@@ -25,39 +26,78 @@ export const waits = (task) => ["scheduled", "blocked", "pending"].includes(task
 export const open = (task) => waits(task) || task.status === "processing";
 export const again = (task) => ["failed", "cancelled", "expired"].includes(task.status);
 
-const named = (tasks) => tasks.length === 1 ? tasks[0].task_type : plural(tasks.length, "task");
+const named = (tasks) => tasks.length === 1 ? `task ${tasks[0].task_type}` : plural(tasks.length, "task");
 
 async function each(tasks, f) {
   const results = await Promise.allSettled(tasks.map(f)), problems = results.filter((r) => r.reason);
   if (problems.length === tasks.length) throw problems[0].reason;
-  if (problems.length) toast(`Not done for ${plural(problems.length, "task")}: ${problems[0].reason.message}`);
+  if (problems.length) toast(`The action failed for ${plural(problems.length, "task")}. ${problems[0].reason.message}`);
   return tasks.filter((_, i) => !results[i].reason);
 }
 
-const partial = "What runs may have done part of its work.", later = "What comes from now on is not included.";
+const partial = "A running task is asked to stop, and may already have done part of its work.";
 const stop = (tasks) => each(tasks, (task) => send("DELETE", ["tasks", task.id]));
 
 export async function retry(tasks) {
   const done = await each(tasks, (task) => send("POST", ["tasks", task.id, "retry"]));
-  toast(`Begun again: ${named(done)}`, "Cancel it", () => stop(done));
+  toast(`Retrying ${named(done)}`, "Cancel retry", () => stop(done));
 }
 
-export async function cancel(tasks) {
-  const all = tasks.every(waits),
-    run = async () => {
-      toast(`${all ? "Cancelled" : "Asked to stop"}: ${named(await stop(tasks))}`);
-    };
-  return all ? run() : sure(`Stop ${named(tasks)}?`, partial, "Stop", run);
+export function cancel(tasks) {
+  const running = !tasks.every(waits), one = tasks.length === 1;
+  const run = async () => {
+    toast(`${running ? "Cancelling" : "Cancelled"} ${named(await stop(tasks))}`);
+  };
+  return sure(
+    `Cancel ${named(tasks)}?`,
+    [
+      running && notice(partial),
+      h(
+        "p",
+        `You can retry ${
+          one ? "the task" : "the tasks"
+        } later, but dependent tasks may fail or be cancelled as a result.`,
+      ),
+    ],
+    one ? "Cancel task" : "Cancel tasks",
+    run,
+  );
 }
 
-// All open tasks that fit a filter. A node goes through a part of them at a time.
-export async function recall(filter) {
-  const bounded = { ...filter, created_before: iso(now()) },
-    ask = (query) => send("DELETE", "/api/tasks", null, { ...bounded, ...query });
+const filterTitles = {
+  queue: "Queue",
+  task_type: "Task type",
+  error: "Error contains",
+  group: "Error",
+  text: "Contains",
+  schedule: "Schedule",
+  workflow: "Workflow",
+  since: "Failed since",
+  until: "Failed before",
+  created_after: "Submitted since",
+  created_before: "Submitted before",
+};
+
+// The filter of a bulk action, so that the user can check its scope before confirming.
+const scope = (filter) =>
+  facts(
+    Object.entries(filter).filter(([name, text]) => text && (filterTitles[name] || name.startsWith("metadata."))).map((
+      [name, text],
+    ) => [filterTitles[name] ?? name, /^(since|until|created_)/.test(name) ? exact(text) : text]),
+  );
+
+// Cancels all unfinished tasks that match a filter. Each request handles one page of them.
+export async function cancelAll(filter) {
+  const bounded = { ...filter, created_before: iso(Math.min(now(), Date.parse(filter.created_before) || Infinity)) };
+  const ask = (query) => send("DELETE", "/api/tasks", null, { ...bounded, ...query });
   const { cancelled, stopping } = await ask({ dry_run: true }), count = cancelled + stopping;
-  return !count ? toast("No open task fits") : sure(
+  return !count ? toast("No unfinished tasks match the filter") : sure(
     `Cancel ${plural(count, "task")}?`,
-    [stopping > 0 && notice(`${number(stopping)} run. `, partial), h("p", later)],
+    [
+      h("p", "This cancels all unfinished tasks that match the filter."),
+      scope(bounded),
+      stopping > 0 && notice(`This includes ${plural(stopping, "running task")}. `, partial),
+    ],
     "Cancel all",
     async () => {
       let done = 0, cursor;
@@ -66,60 +106,66 @@ export async function recall(filter) {
         done += part.cancelled + part.stopping;
         cursor = part.next_cursor;
       } while (cursor);
-      toast(`Cancelled: ${plural(done, "task")}`);
+      toast(`Cancelled ${plural(done, "task")}`);
     },
     count > 100 && count,
   );
 }
 
-export async function change(tasks, changes, words) {
+// `action` starts the confirmation, which ends with the tasks that were changed.
+export async function change(tasks, changes, action) {
   const patch = (tasks, value) => each(tasks, (task) => send("PATCH", ["tasks", task.id], value(task))),
     done = await patch(tasks, () => changes);
   toast(
-    `${named(done)} ${words}`,
+    `${action} ${named(done)}`,
     "Undo",
     () => patch(done, (task) => Object.fromEntries(Object.keys(changes).map((key) => [key, task[key]]))),
   );
 }
 
 // Changes settings of a queue or a type, and offers what they were before.
-export async function set(path, changes, before, words) {
+export async function set(path, changes, before, confirmation) {
   const change = (value) => send("PATCH", path, value);
   await change(changes);
-  toast(
-    `${path[1]} ${words}`,
-    "Undo",
-    () => change(Object.fromEntries(Object.keys(changes).map((key) => [key, before[key]]))),
-  );
+  toast(confirmation, "Undo", () => change(Object.fromEntries(Object.keys(changes).map((key) => [key, before[key]]))));
 }
 
 export const pause = (queue, paused) =>
-  set(["queues", queue], { paused }, { paused: !paused }, paused ? "is paused; what runs goes on" : "goes on");
+  set(
+    ["queues", queue],
+    { paused },
+    { paused: !paused },
+    paused ? `Paused queue ${queue}. Running tasks will finish.` : `Resumed queue ${queue}`,
+  );
 
 export function priority(tasks) {
-  const input = field("From 1, last, to 10, first", { type: "number", min: 1, max: 10, value: tasks[0].priority }),
+  const input = field("Priority, from 1 (lowest) to 10 (highest)", {
+      type: "number",
+      min: 1,
+      max: 10,
+      value: tasks[0].priority,
+      placeholder: "",
+    }),
     value = () => Number(input.lastChild.value);
   return dialog({
-    title: `Priority of ${named(tasks)}`,
+    title: `Change the priority of ${named(tasks)}`,
     body: input,
     actions: [{
-      label: "Set",
+      label: "Save",
       kind: "primary",
-      run: () => change(tasks, { priority: value() }, `has priority ${value()}`),
+      run: () => change(tasks, { priority: value() }, `Set priority ${value()} for`),
     }],
   });
 }
 
 // Held back for as long as it can be undone: a page that is closed purges nothing.
 export async function purge(tasks) {
-  if (await toast(`Will be forgotten: ${named(tasks)}`, "Undo")) return;
+  if (await toast(`Purging ${named(tasks)} in a few seconds`, "Undo")) return;
   const { skipped } = await send("POST", "/api/dead-letters/purge", { ids: tasks.map((task) => task.id) });
   if (skipped.length) {
-    toast(`Not forgotten: ${plural(skipped.length, "task")}, no dead letter any more or out of reach`);
+    toast(`Could not purge ${plural(skipped.length, "task")}: no longer a dead letter, or its node is unreachable`);
   }
 }
-
-const filters = { queue: "queue", task_type: "type", error: "error contains", group: "error" };
 
 // Retries of many tasks, the newest first: the page of errors tells what came of them.
 export const retries = [];
@@ -128,8 +174,12 @@ export const retries = [];
 async function pace(count, names) {
   const queues = (await all("queues")).filter((queue) => names.has(queue.name));
   return queues.map(({ name, settings: { paused, rate_limit: rate } }) =>
-    paused ? `The queue ${name} is paused: they will wait there.` : rate && queues.length === 1 && count > 5 * rate &&
-      `The queue ${name} starts ${rate} a second: this takes about ${seconds(count / rate)}.`
+    paused
+      ? `Queue ${name} is paused, so the tasks will wait until it is resumed.`
+      : rate && queues.length === 1 && count > 5 * rate &&
+        `Queue ${name} is limited to ${plural(rate, "task")} per second, so the retry will take about ${
+          seconds(count / rate)
+        }.`
   );
 }
 
@@ -143,7 +193,7 @@ export async function sweep(verb, filter, error) {
     get("/api/dead-letters", { ...bounded(), limit: 10 }),
   ]);
   const count = sum(groups, (group) => group.count), notes = h("div");
-  if (!count) return toast("No dead letter fits any more");
+  if (!count) return toast("No dead letters match the filter");
   if (again) {
     pace(count, new Set(groups.flatMap((g) => g.queues))).then(
       (lines) => show(notes, lines.map((line) => line && notice(line))),
@@ -156,32 +206,25 @@ export async function sweep(verb, filter, error) {
     if (id && done) retries.unshift({ id, count: done, filter });
     retries.splice(3);
     toast([
-      `${again ? "Begun again" : "Forgotten"}: ${plural(done, "task")}`,
-      left ? `; ${number(left)} left, there is no room now` : "",
-      missing.length ? `; ${missing.join(", ")} did not answer` : "",
+      `${again ? "Retrying" : "Purged"} ${plural(done, "task")}`,
+      left ? `. Skipped ${number(left)} because the cluster or queue is full` : "",
+      missing.length ? `. No response from ${missing.join(", ")}` : "",
     ]);
   }
+  const until = iso(Math.min(now() - 1000, Date.parse(filter.until) || Infinity));
   return dialog({
     title: `${word} ${plural(count, "task")}?`,
     wide: true,
     typed: !again && count > 100 && count,
     body: [
-      h(
-        "p",
-        `Failed until ${hour(seen)}`,
-        Object.entries(filter).map((
-          [name, text],
-        ) => [`, ${filters[name]} `, h("b", name === "group" && error || text)]),
-        ". ",
-        later,
-      ),
+      scope({ ...filter, until, group: filter.group && (error ?? filter.group) }),
       h(
         "ul.newest",
         tasks.slice(0, 5).map((task) => h("li", h("b", task.task_type), " ", task.error && cause(task.error))),
         count > 5 && h("li.second", `and ${number(count - 5)} more`),
       ),
       notes,
-      !again && h("p", "Their payloads and histories are gone then. This cannot be undone."),
+      !again && h("p", "Their payloads and event histories will be deleted. This cannot be undone."),
     ],
     actions: [
       ...again && count > 20

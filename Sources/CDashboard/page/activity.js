@@ -1,15 +1,13 @@
-// The card beside the stage: what happened, with the true times; and before that, what one can try.
+// The card beside the replica diagram: the timeline of the latest failover, and a log of cluster events.
 
 import {
   button,
-  curl,
   emit,
   h,
   live,
   minute,
   missing,
   nodes,
-  now,
   number,
   on,
   plural,
@@ -22,46 +20,45 @@ import {
 import { AGREED, ENDED, figures, log, OWNED, replay, STARTED, stories } from "./failover.js";
 
 const exact = (s) => missing(s) ? "" : `${s.toFixed(2)} s`;
-let open = false; // on phones the phases are behind a button
+let open = false; // On phones the phases are collapsed.
 
-function result({ lost, again }) {
-  return (lost === null
-    ? "it is not known how many tasks are lost"
+function losses({ lost, again }) {
+  const lostTasks = lost === null
+    ? "An unknown number of tasks was lost"
     : lost
-    ? `${plural(lost, "task")} lost: no disk with a copy is left`
-    : "none lost") + (again ? `, ${number(again)} begun again` : "");
+    ? `${plural(lost, "task")} lost because no replica remained`
+    : "No tasks lost";
+  return lostTasks + (again ? `, ${number(again)} restarted` : "");
 }
 
-function tale(story) {
+function timeline(story) {
   const { node, shown } = story, f = figures(story), { recovered, left, owners } = f, to = owners.join(" and ");
   const back = story.over && shown === ENDED && live.members.some((m) => m.name === node && m.ready);
-  // A stopwatch: it shows the time of the phase that is told, and stops when work goes on.
+  // The stopwatch shows the time of the current phase, and stops when processing resumes.
   const time = story.takeovers.size
     ? [0, 0, f.agreed, f.owned, f.started ?? f.owned][Math.min(shown, STARTED)]
     : (performance.now() - story.arrived) / 1000;
   const phases = [
-    [0, `${node} was last heard`],
-    [f.agreed, "the others agree that it is gone"],
+    [0, `Last contact with ${node}`],
+    [f.agreed, "Failure confirmed"],
     [
       f.owned,
-      recovered
-        ? `${to} ${owners.length > 1 ? "own" : "owns"} its ${plural(recovered, "task")}: a copy was there already`
-        : `${to} takes its place: it had no tasks`,
+      recovered ? `${to} took over ${plural(recovered, "task")}` : `${to} took over; there were no tasks to recover`,
     ],
-    [f.started, recovered > 0 && "work goes on", "goal"],
-    [f.safe, (f.safe !== null || !story.over) && `every task is on ${live.cluster.view.copies} disks again`],
+    [f.started, recovered > 0 && "Processing resumed", "goal"],
+    [f.safe, (f.safe !== null || !story.over) && "Replication restored"],
   ].sort(([a], [b]) => (a ?? Infinity) - (b ?? Infinity) || 0);
   return h(
     "article",
     { key: "tale", "data-phase": shown, class: open ? "tale open" : "tale" },
     h(
       "header",
-      h("h2", `${node} ${shown < AGREED ? "does not answer" : back ? "was gone, and is back" : "is gone"}`),
-      button(open ? "Less" : "What happened", () => {
+      h("h2", `${node} ${shown < AGREED ? "is not responding" : back ? "failed and has rejoined" : "is down"}`),
+      button(open ? "Hide details" : "Details", () => {
         open = !open;
         emit("story");
       }, "small what"),
-      story.over && shown === ENDED && button("Show again", () => replay(story), "small"),
+      story.over && shown === ENDED && button("Replay", () => replay(story), "small"),
     ),
     h(
       "p.watch",
@@ -69,12 +66,12 @@ function tale(story) {
       h(
         "span",
         shown < STARTED
-          ? "since it was last heard"
+          ? "since last contact"
           : !recovered
-          ? "later, another node had its place"
+          ? "until failover completed"
           : time === null
-          ? "Work went on"
-          : "later, work went on",
+          ? "Processing resumed"
+          : "until processing resumed",
       ),
     ),
     h(
@@ -90,16 +87,19 @@ function tale(story) {
     recovered > 0 && left !== null && shown >= OWNED &&
       h(
         "div.progress",
-        h("progress", { max: recovered, value: recovered - left }),
-        `${number(recovered - left)} of ${number(recovered)} done`,
+        h("progress", { max: recovered, value: recovered - left, "aria-label": "Recovered tasks that have finished" }),
+        `${number(recovered - left)} of ${number(recovered)} finished`,
       ),
-    h("p.end", shown >= STARTED && recovered > 0 && result(f)),
-    h("p.second.small.slower", "Shown slower than it was. Times count from when the new owner last heard of the node."),
+    h("p.end", shown >= STARTED && recovered > 0 && losses(f)),
+    h(
+      "p.second.small.slower",
+      "The animation is slowed down. Times are measured from the new owner's last contact with the failed node.",
+    ),
   );
 }
 
-// In rounds: tasks of all nodes are equally old, so that those of any node soon go on elsewhere.
-async function sample() {
+// Tasks are submitted in rounds, so that they are equally old on every node and recovered tasks start soon after a failover.
+async function submitSamples() {
   const to = live.members.filter((m) => m.ready), size = Math.ceil(30 / to.length);
   for (let round = 0; round < 10; round++) {
     const tasks = Array.from(
@@ -112,36 +112,34 @@ async function sample() {
     const refused = answers.flatMap((a) => a.results).find((r) => r.error);
     if (refused) throw new Error(refused.error.title);
   }
-  toast(`${plural(10 * size * to.length, "task")} accepted`);
+  toast(`Submitted ${plural(10 * size * to.length, "task")}`);
 }
 
-function trial(idle) {
+export const samplesButton = () => button("Submit 300 sample tasks", submitSamples, "primary needs-submit");
+
+// The commands only apply to a local development cluster.
+function demo(idle) {
   const dead = live.cluster.members.find((m) => m.state === "dead")?.name,
     other = live.members.find((m) => m.ready && m.name !== server.name)?.name;
   if (dead) {
     return h(
-      "article.trial",
+      "article.trial.needs-submit",
       { key: "back" },
-      h("h2", `Bring ${dead} back`),
-      h("p", "It goes on with what is on its disk:"),
+      h("h2", `Restart ${dead}`),
+      h("p", "The node rejoins the cluster with the data on its disk:"),
       shell("./cluster up"),
     );
   }
   return h(
     "article",
-    { key: "trial", class: idle ? "trial idle" : "trial" },
-    h("h2", idle ? "Nothing to do" : "Now end a node"),
+    { key: "trial", class: `trial needs-submit${idle ? " idle" : ""}` },
+    h("h2", "Try a failover"),
     h(
       "ol",
+      h("li", h("p", "Give the nodes some work."), samplesButton()),
       h(
         "li",
-        h("p", "Give the nodes something to do."),
-        button("Run 300 sample tasks", sample, "primary"),
-        idle && shell(curl('{"task_type": "noop"}')),
-      ),
-      h(
-        "li",
-        h("p", "While they work, end one of them, and watch its tasks:"),
+        h("p", "Kill a node, and watch another node take over its tasks."),
         shell(other ? `./cluster kill ${other.match(/\d+$/)?.[0] ?? other}` : "./cluster up 3"),
       ),
     ),
@@ -149,35 +147,37 @@ function trial(idle) {
 }
 
 function line(l) {
-  const f = l.node && figures(l), after = f?.started ? `work went on after ${exact(f.started)}; ` : "";
+  const f = l.node && figures(l), after = f?.started ? ` in ${exact(f.started)}` : "";
   return h(
     "li",
     h("span.at", minute(l.at)),
     h(
       "span",
       l.words ??
-        `${l.node} was gone: ${
-          f.recovered ? `${after}${plural(f.recovered, "task")}, ${result(f)}` : "it had no tasks"
+        `${l.node} failed. ${
+          f.recovered ? `Recovered ${plural(f.recovered, "task")}${after}. ${losses(f)}.` : "It owned no tasks."
         }`,
     ),
   );
 }
 
-export function card() {
-  const element = h("aside.card.happened", { "aria-label": "What has happened" }),
-    opened = { at: now(), words: "this page was opened: nothing has happened since" };
+export function activity() {
+  const element = h("aside.card.happened", { "aria-label": "Cluster events" });
   function draw() {
     const all = nodes(), story = stories.find((s) => s.film.length), idle = !all.some((n) => n.open);
     if (!live.cluster || !all.length) return;
     const lines = [...stories.filter((s) => s !== story), ...log].sort((a, b) => b.at - a.at).slice(0, 12);
-    if (!lines.length && !story) lines.push(opened);
     show(
       element,
-      story && tale(story),
-      (idle && !all.some((n) => n.done) || live.cluster.name.startsWith("local-") && (!story || story.over)) &&
-        trial(idle),
-      lines.length > 0 &&
-        h("div.earlier", { key: "earlier" }, h("h3", "What has happened"), h("ul.log", lines.map(line))),
+      story && timeline(story),
+      live.cluster.name.startsWith("local-") && (!story || story.over) && demo(idle),
+      (lines.length > 0 || !story) &&
+        h(
+          "div.earlier",
+          { key: "earlier" },
+          h("h2", "Cluster events"),
+          lines.length ? h("ul.log", lines.map(line)) : h("p.second", "No events since you opened the dashboard."),
+        ),
     );
   }
   on("change", draw);

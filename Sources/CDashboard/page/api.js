@@ -1,5 +1,7 @@
 // Requests to the node that is listened to. Reads go on at another one if it is gone.
 
+import { parseResponse, stringify } from "./json.js";
+
 // Where the page came from, with the path of a proxy.
 export const home = location.origin + location.pathname.replace(/\/[^/]*$/, "");
 
@@ -9,7 +11,7 @@ export const server = {
   name: null,
   members: [],
   left: new AbortController(),
-  can: "errors,max_age,past,search,troubles,waiting,workflows",
+  can: "alerts,approvals,archive,errors,max_age,past,paused_workflows,search,time_range,troubles,waiting,workflows",
 };
 export const can = (name) => server.can.includes(name);
 
@@ -29,12 +31,18 @@ export function enter(token) {
 // A link has its token behind the #, which no server sees. It leaves the address bar and the history at once.
 function takeLink() {
   const [, token] = location.hash.match(/^#token=([\w.-]+)$/) ?? [];
-  if (token) history.replaceState(null, "", "#now");
+  if (token) history.replaceState(null, "", "#overview");
   return token;
 }
 
 // `refused` is told why a node wants another token; once `locked`, nothing is asked any more.
-export const pass = { token: takeLink() ?? sessionStorage.getItem("token"), name: null, locked: false, refused() {} };
+export const pass = {
+  token: takeLink() ?? sessionStorage.getItem("token"),
+  name: null,
+  caller: null,
+  locked: false,
+  refused() {},
+};
 sessionStorage.setItem("token", pass.token ?? "");
 addEventListener("hashchange", () => {
   const token = takeLink();
@@ -50,8 +58,13 @@ export class Problem extends Error {
   }
 }
 
+// Nodes of release 1.2 serve these routes only under their former paths.
+const formerPaths = { "/api/alerts": "/api/troubles", "/api/archive": "/api/tasks/ended" };
+
 async function ask(base, method, path, query, body, signals, token) {
-  if (pass.locked && !token) throw new Problem({ title: "Not signed in", detail: "This cluster wants a token." });
+  if (pass.locked && !token) {
+    throw new Problem({ title: "Not signed in", detail: "this cluster requires an API token" });
+  }
   const given = Object.entries(query ?? {}).filter(([, value]) => value || value === 0);
   const search = String(new URLSearchParams(given)).replaceAll("+", "%20");
   const begin = performance.now(),
@@ -60,14 +73,18 @@ async function ask(base, method, path, query, body, signals, token) {
       signal: AbortSignal.any(signals),
       headers: bearer(token),
       ...(body ?? null) !== null &&
-        { body: JSON.stringify(body), headers: { "Content-Type": "application/json", ...bearer() } },
+        { body: stringify(body), headers: { "Content-Type": "application/json", ...bearer() } },
     });
-  const answer = response.headers.get("Content-Type")?.includes("json") ? await response.json() : await response.text();
+  const text = await response.text(),
+    answer = response.headers.get("Content-Type")?.includes("json") ? parseResponse(text) : text;
   const told = (name) => response.headers.get("Server-Timing")?.match(`${name};dur=([\\d.]+)`)?.[1];
   if (typeof answer === "object") {
     timings.set(answer, { work: Number(told("work") ?? performance.now() - begin), at: begin - (told("age") ?? 0) });
   }
   if (response.ok) return answer;
+  if (response.status === 404 && formerPaths[path]) {
+    return ask(base, method, formerPaths[path], query, body, signals, token);
+  }
   // Behind a load balancer any request may meet an older node.
   if (query?.max_age && JSON.stringify(answer).includes("?max_age")) {
     return ask(base, method, path, { ...query, max_age: null }, body, signals, token);
@@ -81,7 +98,7 @@ async function ask(base, method, path, query, body, signals, token) {
 function address(path) {
   if (!Array.isArray(path)) return path;
   // A proxy may unescape the dots of a link.
-  if (path.join("/").split("/").includes("..")) throw new Problem({ title: "No name", detail: path[1] });
+  if (path.join("/").split("/").includes("..")) throw new Problem({ title: "Invalid name", detail: path[1] });
   return `/api/${path.map(encodeURIComponent).join("/")}`;
 }
 
@@ -92,7 +109,7 @@ export async function get(path, query, token) {
       !tried.has(base)
     );
     if (base === undefined) {
-      throw new Problem({ title: "No answer", detail: "No node can be reached from this browser." });
+      throw new Problem({ title: "No response", detail: "no node is reachable from this browser" });
     }
     tried.add(base);
     try {
@@ -112,8 +129,8 @@ export async function send(method, path, body, query, { http = server.base, name
   } catch (error) {
     if (error instanceof Problem) throw error;
     throw new Problem({
-      title: "No answer",
-      detail: `${name ?? "The node"} did not answer. It is not known whether this was done.`,
+      title: "No response",
+      detail: `${name ?? "the node"} did not respond; check whether the change was applied before you try again`,
     });
   }
 }

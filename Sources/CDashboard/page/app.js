@@ -2,9 +2,12 @@
 
 import {
   all,
+  button,
   can,
+  clock,
   dialog,
   emit,
+  enter,
   field,
   get,
   h,
@@ -19,6 +22,7 @@ import {
   renewTimes,
   say,
   server,
+  setUTC,
   show,
   sum,
   svg,
@@ -27,24 +31,25 @@ import { start } from "./stream.js";
 import { header } from "./header.js";
 import { login } from "./login.js";
 import { submit } from "./submit.js";
-import now from "./overview.js";
+import overview from "./overview.js";
 import tasks from "./tasks.js";
-import failed from "./errors.js";
+import errors from "./errors.js";
 import queues from "./queues.js";
 import types from "./types.js";
 import workflows from "./workflows.js";
 import workers from "./workers.js";
-import plans from "./schedules.js";
+import schedules from "./schedules.js";
+import topics from "./topics.js";
 import nodes from "./nodes.js";
 
 // All are loaded at the start: once their node is dead, nothing can be loaded from there.
-const pages = [now, tasks, failed, queues, types, workflows, workers, plans, nodes];
+const pages = [overview, tasks, errors, queues, types, workflows, workers, schedules, topics, nodes];
 
 // Phones show these below.
 const icons = {
-  now: "M3 12h4l2.5-7 5 14 2.5-7h4",
+  overview: "M3 12h4l2.5-7 5 14 2.5-7h4",
   tasks: "M4 6h.1M8 6h12M4 12h.1M8 12h12M4 18h.1M8 18h12",
-  failed: "M5 5h14v14H5zM9 9l6 6M15 9l-6 6",
+  errors: "M5 5h14v14H5zM9 9l6 6M15 9l-6 6",
   queues: "M3 7h18M3 12h13M3 17h8",
   more: "M4 12h2M11 12h2M18 12h2",
 };
@@ -63,8 +68,21 @@ const app = {
   },
 };
 
+// Bookmarks and shared links may contain the former names of views, columns and search scopes.
+const formerSorts = new Map(Object.entries({
+  "since": "first-seen",
+  "last": "last-seen",
+  "failed": "dead-letters",
+  "done": "completed",
+  "next": "next-run",
+  "slots": "busy-slots",
+  "attempts-that-fail": "failure-rate",
+  "wait-95": "p95-wait",
+  "run-95": "p95-run-time",
+}));
+
 function parse() {
-  const [place, search] = (location.hash || "#now").slice(1).split(/\?(.*)/s);
+  const [place, search] = (location.hash || "#overview").slice(1).split(/\?(.*)/s);
   const [name, ...path] = place.split("/").filter(Boolean).map((part) => {
     try {
       return decodeURIComponent(part);
@@ -72,11 +90,14 @@ function parse() {
       return part;
     }
   });
-  return { name, path, query: new URLSearchParams(search) };
+  const query = new URLSearchParams(search);
+  if (formerSorts.has(query.get("sort"))) query.set("sort", formerSorts.get(query.get("sort")));
+  if (query.get("in") === "register") query.set("in", "archive");
+  return { name, path, query };
 }
 
 function route(event) {
-  const to = parse(), next = pages.find((p) => p.name === to.name || p.also?.includes(to.name)) ?? now;
+  const to = parse(), next = pages.find((p) => p.name === to.name || p.also?.includes(to.name)) ?? overview;
   if (event) document.querySelector("dialog")?.close();
   if (page === next && update?.(to) !== false) return emit("route");
   end();
@@ -86,7 +107,7 @@ function route(event) {
   page = next;
   [update, end] = life(() => page.open(main, to, app));
   update?.(to);
-  document.title = page === now ? "Apus" : `${page.title} – Apus`;
+  document.title = page === overview ? "Apus" : `${page.title} – Apus`;
   navigation();
   if (!event) return;
   main.focus({ preventScroll: true });
@@ -106,7 +127,7 @@ function navigation() {
         { href: `#${p.name}`, class: !icons[p.name] && "other", "aria-current": p === page && "page" },
         icon(p.name),
         p.title,
-        p === failed && letters > 0 && h("span.badge.bad", number(letters)),
+        p === errors && letters > 0 && h("span.badge.bad", { title: "Dead letters" }, number(letters)),
       )
     ),
     h(
@@ -159,15 +180,15 @@ function press(event) {
 function settings() {
   const rows = [
     ...pages.map((p) => [`g ${p.key[0]}`, p.title]),
-    ["/", "Find"],
-    ["n", "Submit a task"],
-    ["p", "Pause the page"],
-    ["j k", "Next and previous row"],
-    ["[ ]", "Turn the page"],
-    ["Enter", "Open"],
-    ["x", "Select"],
+    ["/", "Search"],
+    ["n", "New task"],
+    ["p", "Pause updates"],
+    ["j k", "Next or previous row"],
+    ["[ ]", "Previous or next page"],
+    ["Enter", "Open row"],
+    ["x", "Select row"],
     ["r", "Retry"],
-    ["Esc", "Back"],
+    ["Esc", "Close panel"],
   ];
   const choice = (title, name, options) =>
     field(title, {
@@ -179,16 +200,34 @@ function settings() {
         },
       },
     }, options);
+  const onOff = [["", "On"], ["no", "Off"]];
   dialog({
-    title: "Keys and settings",
+    title: "Settings and shortcuts",
     body: [
+      h(
+        "div.fields",
+        choice("Theme", "theme", [["", "System"], ["light", "Light"], ["dark", "Dark"]]),
+        field("Time zone", {
+          value: clock.utc ? "utc" : "",
+          on: { change: ({ target }) => setUTC(Boolean(target.value)) },
+        }, [["", "Local time"], ["utc", "UTC"]]),
+        field("Live updates", {
+          value: live.paused ? "no" : "",
+          on: { change: ({ target }) => pause(Boolean(target.value)) },
+        }, onOff),
+        choice("Single-key shortcuts", "letters", onOff),
+      ),
       h(
         "dl.keys",
         rows.map(([key, words]) => h("div", h("dt", key.split(" ").map((k) => h("kbd", k))), h("dd", words))),
       ),
-      choice("Colours", "theme", [["", "As the system"], ["light", "Light"], ["dark", "Dark"]]),
-      choice("Single letters", "letters", [["", "Are keys"], ["no", "Do nothing"]]),
-      h("p.second", h("a", { href: `${server.base}/docs` }, "The API"), " can do all that this page does."),
+      h(
+        "p.second",
+        "Everything in the dashboard is also available through ",
+        h("a", { href: `${server.base}/docs` }, "the HTTP API"),
+        ".",
+      ),
+      pass.name && h("p", button(`Sign out ${pass.name}`, () => enter(""))),
     ],
   });
 }
@@ -197,7 +236,7 @@ const theme = () => document.documentElement.dataset.theme = localStorage.getIte
 
 // What has a name is found without a search: [list of the API, what one is called, its address].
 const lists = [
-  ["task-types", "type", (name) => link(["types", name])],
+  ["task-types", "task type", (name) => link(["types", name])],
   ["queues", "queue", (name) => link(["queues", name])],
   ["workers", "worker", (text) => link("workers", { text })],
   ["schedules", "schedule", (text) => link("schedules", { text })],

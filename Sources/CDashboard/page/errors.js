@@ -17,11 +17,13 @@ import {
   number,
   on,
   paged,
+  plural,
   repeat,
   show,
   since,
   sum,
   time,
+  timeRange,
   to,
   whole,
 } from "./kit.js";
@@ -31,17 +33,29 @@ import { again, named, ofTasks } from "./tasks.js";
 
 function filter(query) {
   const { queue, type, error, group } = Object.fromEntries(query);
-  return Object.fromEntries(Object.entries({ queue, task_type: type, error, group }).filter(([, value]) => value));
+  return Object.fromEntries(
+    Object.entries({ queue, task_type: type, error, group, ...timeRange(query) }).filter(([, value]) => value),
+  );
+}
+
+const hasRange = (query) => query.has("since") || query.has("until");
+
+// /api/errors has no time filter, so groups are selected by whether they were active during the range.
+function activeIn({ since, until }) {
+  return (error) => !(Date.parse(error.last) < Date.parse(since)) && !(Date.parse(error.first) >= Date.parse(until));
 }
 
 // An older node has groups of dead letters alone. The message of one, with its stars, chooses it.
 async function groups(ask, query) {
-  const { error: text, group, ...rest } = filter(query);
+  const { error: text, group, since, until, ...rest } = filter(query);
   if (can("errors")) {
     const { errors, missing } = await ask("/api/errors", { ...rest, text: !group && text });
     return {
       missing,
-      items: errors.filter((e) => !group || e.id === group).map((e) => ({ ...e, choice: { group: e.id } })),
+      items: errors.filter((e) => !group || e.id === group).filter(activeIn({ since, until })).map((e) => ({
+        ...e,
+        choice: { group: e.id },
+      })),
     };
   }
   const { groups, missing } = await ask("/api/dead-letters/groups", filter(query));
@@ -62,82 +76,97 @@ async function groups(ask, query) {
 }
 
 function outcome(retry) {
-  const { id, count, open = count, completed, failed, cancelled, unknown, filter: { task_type: type, ...rest } } =
-    retry;
-  const parts = [[completed, "done"], [failed, "failed again"], [open, "still open"], [cancelled, "cancelled"], [
+  const {
+    id,
+    count,
+    open = count,
+    completed,
+    failed,
+    cancelled,
     unknown,
-    "not known",
+    filter: { task_type: type, since, until, ...rest },
+  } = retry;
+  const parts = [[completed, "completed"], [failed, "failed again"], [open, "unfinished"], [cancelled, "cancelled"], [
+    unknown,
+    "no longer tracked",
   ]].filter(([n]) => n).map(([n, words]) => `${number(n)} ${words}`);
   return h(
     "p.outcome",
     { key: id },
-    h("span", h("b", `${number(count)} begun again: `), parts.join(", ")),
-    failed > 0 && away("failed", "Show them", { ...rest, type }),
+    h("span", h("b", `Retried ${plural(count, "task")}: `), parts.join(", ")),
+    failed > 0 && away("errors", "View failures", { ...rest, type }),
     button(
       "×",
       () => {
         act.retries.splice(act.retries.indexOf(retry), 1);
       },
       "quiet small",
-      "Close",
+      "Dismiss",
     ),
   );
 }
 
+function letterAction(task) {
+  if (task.gone) return dim("Removed");
+  if (task.status === "failed") return button("Retry", () => act.retry([task]), "small needs-submit");
+  return dim(task.status === "completed" ? "Completed" : "Retried");
+}
+
 export default {
-  name: "failed",
-  also: ["errors"],
+  name: "errors",
+  also: ["failed"],
   title: "Errors",
   key: "ef",
   open(main, route, app) {
     const sweep = (verb, group) => () =>
       act.sweep(verb, { ...filter(errors.view.query), ...group?.choice }, group && cause(group));
     const failed = ({ items, count } = errors.view.state) =>
-      items && items.length === count ? sum(items, (e) => e.failed) : null;
+      items && items.length === count && !hasRange(errors.view.query) ? sum(items, (e) => e.failed) : null;
     const sweeps = () =>
       failed() !== 0 && [button("Retry all", sweep("retry")), button("Purge all", sweep("purge"), "quiet")];
+    const timed = can("time_range") && (() => "Failed");
     const letters = list(app, {
       ...ofTasks(app),
-      page: "failed",
+      page: "errors",
       noun: "dead letter",
-      head: head("Failed for good"),
+      head: head("Dead letters"),
       keys: { r: (task) => act.retry([task]) },
       sweeps,
       total: () => failed(),
+      timed,
       source: paged("tasks", (ask, query, more) => ask("/api/dead-letters", { ...filter(query), ...more }), {
         again: again(),
         fits: (task) => task.status === "failed",
       }),
-      tools: (tasks) => [["Retry", tasks.filter(act.again), act.retry], ["Purge", tasks.filter(act.again), act.purge]],
+      tools: (tasks) => [["Retry", tasks.filter(act.again), act.retry], [
+        "Purge",
+        tasks.filter(act.again),
+        act.purge,
+        "needs-admin",
+      ]],
       empty: () => [
-        h("h2", "Nothing has failed for good"),
-        h("p", "What does is kept here for 30 days, with its payload and its history."),
+        h("h2", "No dead letters"),
+        h("p", "Tasks that fail permanently are kept here for 30 days, with their payloads and events."),
       ],
       columns: [
-        named("failed"),
+        named("errors"),
         col("says", "Error", (task) => task.error && cause(task.error)),
         col("less", "Queue", (task) => label(task.queue)),
-        col("num less", "Tries", (task) => task.attempt),
+        col("num less", "Attempts", (task) => task.attempt),
         col("", "Failed", (task) => time(task.finished_at)),
-        col(
-          "acts",
-          "",
-          (task) =>
-            task.gone || task.status !== "failed"
-              ? dim(task.gone ? "is gone" : task.status === "completed" ? "done now" : "runs again")
-              : button("Retry", () => act.retry([task]), "small"),
-        ),
+        col("acts", "", letterAction),
       ],
     });
     const errors = list({ keys() {} }, {
-      page: "failed",
+      page: "errors",
       noun: "error",
       id: (e) => e.id,
-      source: whole(groups, { words: null, size: 10 }),
+      source: whole(groups, { words: null, size: 30 }),
       keys: { r: (e) => sweep("retry", e)() },
       sweeps,
-      fields: [["error", "Part of an error"], ["queue", "Queue", "queue"], ["type", "Type", "type"]],
-      empty: () => h("h2", "No attempt has failed lately"),
+      timed,
+      fields: [["error", "Search errors"], ["queue", "Queue", "queue"], ["type", "Task type", "type"]],
+      empty: () => h("h2", "No recent errors"),
       columns: [
         col(
           "main tall",
@@ -146,21 +175,21 @@ export default {
             e,
             query,
           ) => [
-            to("failed", cause(e), changed(query, e.choice)),
+            to("errors", cause(e), changed(query, e.choice)),
             h("div.second.cut", e.task_type, e.place && `, ${e.place}`),
           ],
         ),
-        col("num", "Failed", (e) => h("b", number(e.failed)), "failed", (e) => e.failed),
+        col("num", "Dead letters", (e) => h("b", number(e.failed)), "Dead letters", (e) => e.failed),
         col(
           "num",
           "Retrying",
           (e) =>
             e.retrying ? to("tasks", number(e.retrying), { group: e.id, waiting: "retrying" }) : number(e.retrying),
-          "retrying",
+          "Retrying",
           (e) => e.retrying,
         ),
-        col("", "Since", (e) => since(e.first), "since", (e) => Date.parse(e.first)),
-        col("less", "Last", (e) => time(e.last), null, (e) => Date.parse(e.last)),
+        col("", "First seen", (e) => since(e.first), "First seen", (e) => Date.parse(e.first)),
+        col("less", "Last seen", (e) => time(e.last), null, (e) => Date.parse(e.last)),
         col("less", "Last hour", (e) => e.minutes && h("span.minutes", spark("failed", e.minutes))),
         col(
           "wide",
@@ -170,20 +199,24 @@ export default {
             to(["types", e.task_type], label(e.versions.join(", ") + (e.versions.length > 1 ? "" : " only"))),
         ),
         col(
-          "acts",
+          "acts needs-admin",
           "",
-          (e) =>
+          (e, query) =>
             e.failed > 0 &&
             [
-              button(`Retry ${number(e.failed)}`, sweep("retry", e), "small"),
+              button(hasRange(query) ? "Retry" : `Retry ${number(e.failed)}`, sweep("retry", e), "small"),
               button("Purge", sweep("purge", e), "small quiet"),
             ],
         ),
       ],
     });
+    const rangeNote = h(
+      "p.second",
+      "These errors were active during the time range, and their counts cover all time. The dead-letter list, Retry and Purge apply to the range only.",
+    );
     const outcomes = h("div.stack"),
       sample = h("section.card.sample"),
-      update = alone(main, "Errors", errors, outcomes);
+      update = alone(main, "Errors", errors, outcomes, rangeNote);
     main.append(sample, letters.element);
     app.keys({ j: () => main.querySelector("tbody [tabindex='0']")?.focus() });
     repeat(1000, async (ask) => {
@@ -203,6 +236,7 @@ export default {
       }),
     );
     return (to) => {
+      rangeNote.hidden = !hasRange(to.query);
       update(to);
       letters.update(to);
     };

@@ -110,11 +110,11 @@ function member({ name, state, at }) {
   states.set(name, state);
   if (!was || was === state) return;
   if (state === "suspect" || state === "dead" && was !== "left") begin(name, at, false);
-  else if (state === "left") note(`${name} has left, and handed over its tasks`, at);
+  else if (state === "left") note(`${name} handed over its tasks and left the cluster`, at);
   else if (state === "alive") {
     if (story && !story.takeovers.size) stories.splice(stories.indexOf(story), 1);
     else if (story) Object.assign(story, { over: true, shown: ENDED });
-    note(was === "suspect" ? `${name} answers again` : `${name} is here`, at);
+    note(was === "suspect" ? `${name} is responding again` : `${name} joined the cluster`, at);
   }
 }
 

@@ -12,9 +12,13 @@ export const missing = (n) => n === null || n === undefined || Number.isNaN(n);
 export const sum = (list, f = (n) => n) => list.reduce((total, item) => total + f(item), 0);
 export const number = (n) => missing(n) ? NONE : Math.round(n).toLocaleString("en");
 export const plural = (n, one) => `${number(n)} ${one}${n === 1 ? "" : "s"}`;
+export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+// The last characters of an ID are the random ones, and the CLI accepts them as well.
+export const shortID = (id) => id.slice(-8);
 
 export const percent = (n) =>
-  missing(n) ? NONE : `${n > 0 && n < 0.0995 ? (n * 100).toFixed(1) : Math.round(n * 100)} %`;
+  missing(n) ? NONE : `${n > 0 && n < 0.0995 ? (n * 100).toFixed(1) : Math.round(n * 100)}%`;
+export const rate = (n) => n > 0 && n < 9.95 ? n.toFixed(1) : number(n);
 
 // A long name loses its middle, but only to the eye: pointer, focus, copies and screen readers get all of it.
 export function label(text) {
@@ -80,7 +84,7 @@ export const moment = (date) =>
     : dated(date, { month: "short", day: "numeric" });
 export const since = (date) =>
   date
-    ? [moment(date), h("span.second", `, ${seconds(Math.max(1, Math.round((now() - new Date(date)) / 6e4)) * 60)}`)]
+    ? [moment(date), h("span.second", ` (${seconds(Math.max(1, Math.round((now() - new Date(date)) / 6e4)) * 60)})`)]
     : NONE;
 export const hour = (date) => dated(date, { second: "2-digit" });
 // The full time, always with the name of its zone.
@@ -96,6 +100,12 @@ export function renewTimes() {
   }
 }
 
+export function setUTC(utc) {
+  clock.utc = utc;
+  localStorage.setItem("utc", utc ? "yes" : "no");
+  renewTimes();
+}
+
 // Why a task waits, in the words of `apus status`.
 export const reasons = ["free", "delayed", "retrying", "paused", "limit", "breaker", "others", "unserved", "moving"];
 
@@ -108,22 +118,24 @@ const SIGN = "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.1",
   shapes = {
     pending: ["ready", RING],
     processing: ["running", BOX],
-    completed: ["done", "M2.5 8.5l3.5 4 7.5-9"],
+    completed: ["completed", "M2.5 8.5l3.5 4 7.5-9"],
     failed: ["failed", `${BOX}M5.5 5.5l5 5M10.5 5.5l-5 5`],
     scheduled: ["scheduled", CLOCK],
     blocked: ["blocked", AFTER],
     cancelled: ["cancelled", `${RING}M4 12L12 4`],
     expired: ["expired", "M4 2.5h8L4 13.5h8z"],
-    trouble: ["", SIGN],
-    free: ["free to run", RING],
+    warning: ["warning", SIGN],
+    free: ["ready", RING],
     delayed: ["delayed", CLOCK],
     retrying: ["retrying", "M13.5 8a5.5 5.5 0 1 1-2-4.2M12 1v3.5H8.5"],
     paused: ["paused", "M5.5 3v10M10.5 3v10"],
-    limit: ["at a limit", "M3 2.5h10M8 14V6M4.5 9.5L8 6l3.5 3.5"],
-    breaker: ["breaker", "M1 11h4l6-6M12 11h3"],
-    others: ["waits for others", AFTER],
-    unserved: ["nobody serves it", SIGN],
-    moving: ["changes owners", "M2 5h12l-3-3M14 11H2l3 3"],
+    limit: ["throttled", "M3 2.5h10M8 14V6M4.5 9.5L8 6l3.5 3.5"],
+    breaker: ["circuit breaker open", "M1 11h4l6-6M12 11h3"],
+    others: ["blocked", AFTER],
+    unserved: ["no worker", SIGN],
+    moving: ["moving between nodes", "M2 5h12l-3-3M14 11H2l3 3"],
+    approval: ["awaiting approval", "M8 2a2.5 2.5 0 1 0 .01 0zM2.5 14a5.5 4.5 0 0 1 11 0"],
+    signal: ["awaiting signal", "M3.5 14V2.5H13l-2.5 3 2.5 3H3.5"],
   };
 
 export const shape = (status, props) =>
@@ -133,7 +145,7 @@ export const shape = (status, props) =>
     svg("path", { d: shapes[status]?.[1] ?? "M4 8h8" }),
   );
 export const word = (status) => shapes[status]?.[0] ?? status;
-export const state = (status, words = word(status)) => h("span.state", shape(status), words);
+export const state = (status, words = word(status)) => h("span.state", shape(status), capitalize(words));
 
 // Tasks of these queues that wait, as [reason, count] with the most first; null if a node is too old to tell.
 export const waiting = (queues) =>

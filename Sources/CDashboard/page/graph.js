@@ -9,7 +9,7 @@ export const parts = ({ completed, failed, cancelled, running, waiting }) =>
   Object.entries({ completed, failed, cancelled, processing: running, waiting }).filter(([, n]) => n);
 export const counts = (steps) => parts(steps).map(([status, n]) => `${number(n)} ${word(status)}`).join(", ");
 
-export const undoes = ({ role }) => role === "compensation" ? "undo " : "";
+export const undoes = ({ role }) => role === "compensation" ? "Compensate " : "";
 
 const status = ({ steps, tasks }) =>
   steps.total === 1
@@ -61,7 +61,7 @@ export function graph(boxes, link, marked) {
   };
   return h(
     "div.graph",
-    { style: size, role: "group", "aria-label": "Graph of the steps" },
+    { style: size, role: "group", "aria-label": "Workflow graph" },
     svg(
       "svg",
       { "aria-hidden": "true" },

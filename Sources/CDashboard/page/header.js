@@ -1,7 +1,8 @@
-// The sentence on top of every page: how the cluster is, in words for people who know nothing of it.
+// The status bar above every view: cluster health, warnings, access restrictions and the state of the connection.
 
 import {
   button,
+  capitalize,
   clock,
   dialog,
   enter,
@@ -11,100 +12,132 @@ import {
   live,
   notice,
   now,
-  number,
   on,
   pass,
   pause,
   plural,
-  renewTimes,
   say,
   seconds,
   server,
+  setUTC,
   shape,
   show,
-  sum,
 } from "./kit.js";
 
 const last = () => hour(live.at ?? now()), age = () => (performance.now() - live.heard) / 1000;
 
-// [state whose shape it has, sentence, whether there is something to do]
+// The status always comes from /api/cluster, as in `apus status`. The rest of the line only explains it.
 function health() {
-  const c = live.cluster;
-  if (!c) return ["unknown", "Asking the cluster how it is"];
+  const cluster = live.cluster;
+  if (!cluster) return { mark: "unknown", status: "Connecting" };
   if (age() > 5) {
-    return ["failed", `No news since ${last()}, ${seconds(Math.floor(age()))} ago. Looking for another node`];
+    return {
+      mark: "failed",
+      status: "Disconnected",
+      detail: `no updates for ${seconds(Math.floor(age()))}; trying other nodes`,
+    };
   }
-  const { ledgers, view: { voters, copies } } = c,
-    members = c.members.filter((m) => !["left", "absent"].includes(m.state)),
+  const { ledgers, view: { voters, copies } } = cluster, status = capitalize(cluster.status);
+  const members = cluster.members.filter((m) => !["left", "absent"].includes(m.state)),
     alive = members.filter((m) => m.state === "alive");
-  if (c.members.some((m) => m.name === c.answered_by && m.reaches_majority === false)) {
-    const there = alive.filter((m) => voters.includes(m.name)).length;
+  const outage = (detail) => ({ mark: "failed", status, detail, link: h("a", { href: "#nodes?missing" }, "Recovery") });
+  if (cluster.members.some((m) => m.name === cluster.answered_by && m.reaches_majority === false)) {
+    return outage(
+      `no quorum, ${alive.filter((m) => voters.includes(m.name)).length} of ${
+        plural(voters.length, "voting node")
+      } reachable`,
+    );
+  }
+  const unavailable = new Set(ledgers.filter((l) => !l.available).map((l) => l.primary));
+  if (unavailable.size) return outage(`tasks owned by ${[...unavailable].join(" and ")} are unavailable`);
+  const replicas = Math.min(copies, ...ledgers.map((l) => 1 + l.backups.length));
+  const replication = !ledgers.every((l) => l.fully_replicated)
+    ? "some tasks are under-replicated"
+    : replicas > 1
+    ? `${replicas} replicas per task`
+    : "no replication";
+  const healthy = cluster.status === "healthy";
+  return {
+    mark: healthy ? "completed" : "warning",
+    status,
+    detail: `${alive.length} of ${plural(members.length, "node")} alive`,
+    replication,
+    link: !healthy && h("a", { href: "#nodes" }, "View nodes"),
+  };
+}
+
+// Why some buttons are hidden or some requests are denied, as [label, ...explanations].
+function restriction() {
+  if (document.body.classList.contains("reader")) {
     return [
-      "failed",
-      `Standing still: ${there} of ${voters.length} voters ${there === 1 ? "answers" : "answer"}`,
-      true,
+      "Read-only",
+      "This address is read-only. To make changes, open the dashboard at a node's main HTTP address.",
     ];
   }
-  const away = ledgers.filter((l) => !l.available),
-    thin = ledgers.filter((l) => !l.fully_replicated),
-    open = (list) => sum(list, (l) => l.open_tasks ?? 0);
-  if (away.length) {
-    return [
-      "failed",
-      `Part of the tasks cannot be reached: those of ${[...new Set(away.map((l) => l.primary))].join(" and ")}${
-        open(away) ? ` (${number(open(away))})` : ""
-      }`,
-      true,
+  if (!pass.caller) return;
+  const { name, scopes, queues = [], types = [] } = pass.caller;
+  const reasons = [
+    !scopes.includes("read") && "Viewing tasks, errors and alerts requires the read scope.",
+    !scopes.includes("submit") &&
+    "Submitting, approving, retrying or cancelling tasks and workflows, and sending signals, require the submit scope.",
+    !scopes.includes("admin") &&
+    "Bulk actions and changes to queues, schedules, subscriptions or nodes require the admin scope.",
+    queues.length > 0 && `The token is restricted to these queues: ${queues.join(", ")}.`,
+    types.length > 0 && `The token is restricted to these task types: ${types.join(", ")}.`,
+  ].filter(Boolean);
+  return reasons.length > 0 &&
+    [
+      scopes.includes("submit") ? "Limited access" : "Read-only",
+      `Scopes of the API token ${name}: ${scopes.join(", ")}.`,
+      ...reasons,
     ];
-  }
-  if (members.length === 1) return ["trouble", "One node: every task is on 1 disk only"];
-  const nodes = `${alive.length} of ${members.length} nodes`, all = alive.length === members.length;
-  if (thin.length) {
-    return [
-      "trouble",
-      `Working, with less safety: ${nodes}${open(thin) ? `, ${plural(open(thin), "task")} on too few disks` : ""}`,
-    ];
-  }
-  return [
-    all ? "completed" : "trouble",
-    `${all ? "Healthy" : "Working"}: ${nodes}, every task on ${
-      plural(Math.min(copies, ...ledgers.map((l) => 1 + l.backups.length)), "disk")
-    }`,
-  ];
 }
 
 export function header(bar) {
   let moved = null;
-  const zone = () => {
-    clock.utc = !clock.utc;
-    localStorage.setItem("utc", clock.utc ? "yes" : "no");
-    renewTimes();
-  };
   function draw() {
-    const [kind, sentence, trouble] = health(),
-      gone = moved?.gone && performance.now() - moved.at < 12000 && live.members.find((m) => m.name === moved.from);
-    const from = gone
-        ? `${moved.from} ${
-          !gone.ready ? "is gone" : live.sample?.nodes[moved.from] ? "is back" : "does not answer"
-        }; now `
-        : "",
-      { paused } = live;
-    const warnings = [...live.warnings, ...live.notices];
+    const { mark, status, detail, replication, link } = health(), { paused } = live;
+    const previous = moved?.gone && performance.now() - moved.at < 12000 &&
+      live.members.find((m) => m.name === moved.from);
+    const failover = previous
+      ? `${moved.from} ${
+        !previous.ready ? "is down" : live.sample?.nodes[moved.from] ? "is back" : "is not responding"
+      }. `
+      : "";
+    const warnings = [...new Set([...live.warnings, ...live.notices])], [access, ...reasons] = restriction() || [];
     show(
       bar,
-      h("p.sentence", shape(kind), h("span", sentence), trouble && h("a", { href: "#nodes?missing" }, "What to do")),
+      h(
+        "p.sentence",
+        shape(mark),
+        h(
+          "span",
+          h("b", status),
+          detail && `: ${detail}`,
+          replication && h("span.roomy", `, ${replication}`),
+          " ",
+          link,
+        ),
+      ),
       warnings.length > 0 && button(plural(warnings.length, "warning"), () => {
-        dialog({ title: "Warnings", body: warnings.map((w) => notice(w)) });
+        dialog({ title: "Cluster warnings", body: warnings.map((w) => notice(w)) });
+      }, "small"),
+      access && button(access, () => {
+        dialog({ title: access, body: reasons.map((reason) => h("p", reason)) });
       }, "small"),
       server.base !== home &&
-        h("a.button.small", { href: `${server.base}/${location.hash}` }, `Open at ${server.name}`),
+        h("a.button.small.roomy", { href: `${server.base}/${location.hash}` }, `Open on ${server.name}`),
       h(
-        "span.second.source",
-        paused ? `Paused at ${last()}` : server.name && `${from}listening to ${server.name}, ${age().toFixed(1)} s ago`,
+        "span.second.source.roomy",
+        paused ? `Paused at ${last()}` : server.name && `${failover}Connected to ${server.name}`,
       ),
-      pass.name && button(`Sign out ${pass.name}`, () => enter(""), "quiet small"),
-      button(clock.utc ? "UTC" : "Local time", zone, "quiet small"),
-      button(paused ? "Go on" : "Pause page", () => pause(!live.paused), "quiet small"),
+      pass.name && button(`Sign out ${pass.name}`, () => enter(""), "quiet small roomy"),
+      button(clock.utc ? "UTC" : "Local time", () => setUTC(!clock.utc), "quiet small roomy"),
+      button(
+        paused ? "Resume updates" : "Pause updates",
+        () => pause(!live.paused),
+        paused ? "small" : "quiet small roomy",
+      ),
     );
   }
   on("age", draw);
@@ -112,11 +145,11 @@ export function header(bar) {
   on("acted", draw);
   on("pause", (paused) => {
     draw();
-    say(paused ? "Paused" : "Goes on");
+    say(paused ? "Updates paused" : "Updates resumed");
   });
   on("moved", (event) => {
     moved = event;
-    say(`${event.gone ? `${event.from} is gone; now ` : ""}listening to ${event.to}`);
+    say(`${event.gone ? `${event.from} is down. ` : ""}Connected to ${event.to}`);
   });
   draw();
 }

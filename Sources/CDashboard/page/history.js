@@ -50,22 +50,22 @@ export const around = (at, name = "hour") => ({
 // [title, colour, format, lowest top, figure of a row of so many minutes]
 const kinds = {
   done: [
-    "Done per minute",
+    "Completed per minute",
     "completed",
     (n) => n < 10 ? n?.toFixed(1) ?? "–" : number(n),
     2,
     (row, minutes) => row.completed / minutes,
   ],
-  failed: ["Attempts that fail", "failed", percent, 0.1, failures],
-  waiting: ["Waiting", "pending", number, 10, (row) => row.waiting],
-  wait: ["Wait, 95 %", "pending", seconds, 0.1, (row) => row.wait_p95],
-  run: ["Run, 95 %", "processing", seconds, 0.01, (row) => row.run_p95],
+  failed: ["Failure rate", "failed", percent, 0.1, failures],
+  waiting: ["Waiting tasks", "pending", number, 10, (row) => row.waiting],
+  wait: ["p95 wait", "pending", seconds, 0.1, (row) => row.wait_p95],
+  run: ["p95 run time", "processing", seconds, 0.01, (row) => row.run_p95],
 };
 
 // `page`: its path in addresses. `filter`: what the history is asked with. `told(answer, span, ask)` gets each answer.
 export function past(page, filter, names, told) {
   const query = () => new URLSearchParams(location.hash.split("?")[1]),
-    bar = h("div.chips", { role: "group", "aria-label": "Span" });
+    bar = h("div.chips", { role: "group", "aria-label": "Time range" });
   const zoom = (at) => {
     const { name } = span(query());
     if (name !== "hour") location.hash = link(page, changed(query(), around(at, name === "week" ? "day" : "hour")));
@@ -85,16 +85,13 @@ export function past(page, filter, names, told) {
       known = Date.parse(answer.known_since),
       length = Math.max(time.until - time.from, time.name === "night" && 24 * HOUR);
     const shift = (words, until) => away(page, words, changed(asked, { until: until < now() && iso(until) }));
-    const marks = answer.marks.map(({ at, version, text }) => ({
-      at: Date.parse(at),
-      words: version ?? text.slice(0, 32),
-    }));
+    const marks = answer.marks.map(({ at, version, text }) => ({ at: Date.parse(at), words: version ?? text }));
     plots.forEach(({ show }, p) =>
       show({
         from,
         step,
         marks,
-        about: names[p] === "done" && `${number(sum(answer.rows, (row) => row.completed))} in all`,
+        about: names[p] === "done" && `${number(sum(answer.rows, (row) => row.completed))} total`,
         values: Array.from({ length: (until - from) / step }, (_, i) => {
           // The row that runs has had less time, as has the first one.
           const at = from + i * step, row = rows.get(at);
@@ -116,7 +113,7 @@ export function past(page, filter, names, told) {
       asked.has("until") && shift("Later", time.until + length),
       dim(
         `${moment(from)} to ${until >= now() ? "now" : moment(until)}`,
-        !(known <= from) && (known < until ? `, known since ${moment(known)}` : ", nothing is known"),
+        !(known <= from) && (known < until ? ` (no data before ${moment(known)})` : " (no data)"),
       ),
       /^https?:/.test(answer.grafana) && h("a.button.small", { href: answer.grafana, rel: "noreferrer" }, "Grafana"),
     );

@@ -1,18 +1,31 @@
 // The list of all pages: filters, order and cursor in the address, rows that stand still, their age, and one of them beside it.
 
 import { h, show } from "./dom.js";
-import { label, moment, number, plural, seconds } from "./format.js";
+import { capitalize, moment, number, plural, seconds } from "./format.js";
 import { away, button, changed, chip, dim, field, link, problem } from "./parts.js";
 import { beside, rows } from "./rows.js";
 import { atEnd, live, on } from "./state.js";
+import { timeFilter } from "./timerange.js";
 
-const PLACES = ["cursor", "skip", "sort", "span", "until"];
+const POSITION = ["cursor", "skip", "sort", "span"], RANGE = ["since", "until"];
 const slug = (column) => column.title.toLowerCase().replace(/\W+/g, "-").replace(/-$/, "");
+const filterName = (name) =>
+  ({
+    meta: "metadata",
+    group: "error",
+    text: "search",
+    since: "start time",
+    until: "end time",
+    waiting: "reason",
+    in: "search scope",
+    awaiting_approval: "approval",
+  })[name] ?? name;
 
 // `page`: its path in addresses. `noun`: what a row is. `source`: see sources.js. Cells get the item and the query.
 // `fields`: [name in the address, title, kind]; the first one searches. `chips(query)`: [{title, set, mark, count}], of which one holds.
 // `tools(items)`: [label, those that it fits, f] for a selection. `sweeps(query)`: buttons for all that fit. `total(query)`: how many these are.
 // `head` stands above it, `panel(id)` beside it. `empty()`: what to say without any filter. The other options are those of `rows`.
+// `timed(query)` enables the time filter and names the time that it applies to. `commands`: buttons that are always shown.
 export function list(
   app,
   {
@@ -27,6 +40,8 @@ export function list(
     panel,
     empty,
     head,
+    timed,
+    commands,
     id = (item) => item.name,
     ...options
   },
@@ -36,33 +51,35 @@ export function list(
     columns = options.columns.map((c) => ({ ...c, cell: (item) => c.cell(item, view.query) }));
   const table = rows({
     ...options,
-    label: `${noun}s`,
+    label: capitalize(`${noun}s`),
     id,
     columns,
     select: tools && bulk,
     empty: nothing,
     sort: (c) => go({ sort: slug(c) }),
   });
-  const [top, foot, bottom, choices, loose, actions] = ["", "", "", ".chips", ".chips", ".tools"].map((kind) =>
-    h(`div${kind}`)
+  const [top, foot, bottom, choices, loose, actions] = ["", "", "", ".chips", ".chips", ".tools.needs-admin"].map(
+    (kind) => h(`div${kind}`),
   );
   const age = h("span.age"),
     opener = h("button.opener", { on: { click: () => opener.ariaExpanded = bar.classList.toggle("open") } });
   if (sorted.length) {
-    fields = [...fields, ["sort", "Order", [
+    fields = [...fields, ["sort", "Sort order", [
       ["", "Default order"],
-      ...sorted.map((c) => [slug(c), `By ${c.title.toLowerCase()}`]),
+      ...sorted.map((c) => [slug(c), `Sort by ${c.title.toLowerCase()}`]),
     ]]];
   }
   const inputs = fields.map(([name, title, kind], i) => field(title, { name, ...!i && { type: "search" } }, kind));
+  const range = timed && timeFilter(timed, (changes) => go(changes));
   const bar = h(
     "div.toolbar",
     { on: { change: typed, input: typed } },
     inputs[0],
     inputs.length + Boolean(chips) > 1 && opener,
-    h("div.filters", inputs.slice(1)),
+    h("div.filters", inputs.slice(1), range?.element),
     loose,
     actions,
+    commands && h("div.commands", commands),
     age,
     choices,
   );
@@ -70,7 +87,8 @@ export function list(
     element = h("div", card),
     side = panel && beside(element, table, panel);
   const go = (changes) => location.hash = link(page, changed(view.query, changes));
-  const filters = () => [...view.query].filter(([name]) => !PLACES.includes(name));
+  // Without a time filter, `until` positions the charts of the view.
+  const filters = () => [...view.query].filter(([name]) => !POSITION.includes(name) && (range || name !== "until"));
 
   // What a source knows: `items`; `news`, `changes`: how many rows have come and changed; `pages`: [title, changes of the query];
   // `count` of all; `until`: how far it has searched; `busy`; `missing`; `note`.
@@ -94,6 +112,7 @@ export function list(
 
   // A search begins when the hand rests, and leaves one step in the browser's history.
   function typed({ type, target: { name, value } }) {
+    if (!name) return;
     clearTimeout(typing);
     const run = () => {
       const hash = link(page, changed(view.query, { [name]: value.trim() }));
@@ -114,24 +133,26 @@ export function list(
       items.length > 0 && h(
         "div.bulk",
         h("b", `${items.length} selected`),
-        tools(items.filter((item) => !item.gone && !item.past)).filter(([, fit]) => fit.length).map(([label, fit, f]) =>
-          button(fit.length < items.length ? `${label} ${fit.length}` : label, () => f(fit).then(table.clear))
+        tools(items.filter((item) => !item.gone && !item.past)).filter(([, fit]) => fit.length).map((
+          [label, fit, f, kind],
+        ) =>
+          button(fit.length < items.length ? `${label} (${fit.length})` : label, () => f(fit).then(table.clear), kind)
         ),
-        button("Select none", table.clear, "quiet"),
-        rest && [dim(`or all ${all ? number(all) : ""} that fit:`), rest],
+        button("Clear selection", table.clear, "quiet"),
+        rest && h("span.tools.needs-admin", dim(`All ${all ? `${number(all)} ` : ""}matching ${noun}s:`), rest),
       ),
     );
   }
 
   function nothing() {
     const { busy, until } = view.state, [, key, value] = view.query.get("text")?.match(/^([\w.-]+):? (\S+)$/) ?? [];
-    return busy ? h("h2", "Searching") : !filters().length && !view.query.has("cursor") ? empty() : [
-      h("h2", `No ${noun} fits${until ? ` since ${moment(until)}` : ""}`),
+    return busy ? h("h2", "Searching…") : !filters().length && !view.query.has("cursor") ? empty() : [
+      h("h2", `No matching ${noun}s${until ? ` since ${moment(until)}` : ""}`),
       h(
         "div.chips",
-        key && away(page, `Try ${key}=${value}`, changed(view.query, { text: `${key}=${value}` })),
-        filters().map(([name, value]) =>
-          away(page, [`Without ${name} `, label(value)], changed(view.query, { [name]: null }))
+        key && away(page, `Search for ${key}=${value}`, changed(view.query, { text: `${key}=${value}` })),
+        filters().map(([name]) =>
+          away(page, `Clear ${filterName(name)} filter`, changed(view.query, { [name]: null }))
         ),
       ),
     ];
@@ -146,25 +167,25 @@ export function list(
     show(choices, all.map((one) => chip(one, link(page, changed(query, one.set)), one === chosen)));
     show(
       loose,
-      filters().filter(([name]) => !fields.some(([known]) => known === name) && !chosen?.set[name]).map((
-        [name, value],
-      ) =>
+      filters().filter(([name]) =>
+        !fields.some(([known]) => known === name) && !chosen?.set[name] && !(range && RANGE.includes(name))
+      ).map(([name, value]) =>
         chip(
-          { title: `${name} ${value.length > 24 ? `…${value.slice(-8)}` : value} ×` },
+          { title: `${filterName(name)}: ${value.length > 24 ? `…${value.slice(-8)}` : value} ×` },
           link(page, changed(query, { [name]: null })),
           true,
         )
       ),
     );
     const set = filters().filter(([name]) => name !== fields[0]?.[0]).length;
-    show(opener, set ? plural(set, "filter") : "Filter");
+    show(opener, set ? `Filters (${set})` : "Filters");
     show(actions, items?.length > 0 && sweeps?.(query));
     show(
       top,
       !items && failure ? problem(failure) : (news || changes) > 0 && button(
         news
           ? `Show ${news >= 50 ? `the newest ${noun}s` : plural(news, `new ${noun}`)}`
-          : `Renew the list: ${plural(changes, noun)} changed`,
+          : `Refresh (${plural(changes, noun)} changed)`,
         () => {
           view.state = {};
         },
@@ -182,7 +203,7 @@ export function list(
           dim(
             count > items.length ? `${items.length} of ${plural(count, noun)}` : plural(items.length, noun),
             until && `, ${busy ? "searching" : "searched"} back to ${moment(until)}`,
-            missing?.length > 0 && `, without those of ${missing.join(", ")}`,
+            missing?.length > 0 && `; incomplete because ${missing.join(", ")} did not respond`,
             note,
           ),
           pages.map(([title, changes, key]) =>
@@ -194,7 +215,7 @@ export function list(
 
   on("age", () => {
     const old = (performance.now() - at()) / 1000;
-    show(age, old >= 0 && (old < 2.5 ? "live" : `${seconds(Math.floor(old))} old`));
+    show(age, old >= 0 && (old < 2.5 ? "Live" : `Updated ${seconds(Math.floor(old))} ago`));
     card.classList.toggle("stale", old > 5 && !live.paused);
   });
   atEnd(() => clearTimeout(typing));
@@ -217,6 +238,7 @@ export function list(
               "";
           }
         }
+        range?.update(query);
         failure = null;
         table.clear();
         draw();

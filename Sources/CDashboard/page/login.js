@@ -3,17 +3,18 @@
 import { enter, field, get, h, notice, pass, show } from "./kit.js";
 
 const blind = (caller) =>
-  !caller.scopes.includes("watch") && `The token ${caller.name} may not look: this page takes the scope read or watch.`;
+  !caller.scopes.includes("watch") &&
+  `The token ${caller.name} cannot open the dashboard, which requires the read or watch scope.`;
 
 function form(reason) {
   const errors = h("div", { role: "alert" }, reason && notice(reason)),
-    token = field("Token", { type: "password", placeholder: "apus_…", required: true });
+    token = field("API token", { type: "password", placeholder: "apus_…", required: true });
   async function submit(event) {
     event.preventDefault();
     const text = token.lastChild.value.trim();
     const wrong = /^apus_[\w.-]+$/.test(text)
       ? await get("/api/whoami", null, text).then(blind, (error) => error.detail)
-      : "A token is one word that begins with apus_.";
+      : "An API token starts with apus_ and contains no spaces.";
     if (wrong) return show(errors, notice(wrong));
     enter(text);
   }
@@ -25,14 +26,15 @@ function form(reason) {
       h(
         "form.card",
         { on: { submit } },
-        h("h1", "This cluster wants a token"),
+        h("h1", "Sign in to Apus"),
         token,
         errors,
         h("button.primary", { type: "submit" }, "Sign in"),
         h(
           "p.second",
-          h("code", "apus token link"),
-          " prints an address that signs you in. The token stays in this tab, until you close it.",
+          "This cluster requires an API token. You can also run ",
+          h("code", "apus tokens link"),
+          " to get a sign-in link. The token is kept until you close this tab.",
         ),
       ),
     ),
@@ -49,8 +51,10 @@ export function login() {
   if (pass.token) {
     get("/api/whoami").then((caller) => {
       if (blind(caller)) return pass.refused(blind(caller));
-      pass.name = caller.name;
-      document.body.classList.toggle("guest", !caller.scopes.includes("submit"));
+      Object.assign(pass, { name: caller.name, caller });
+      for (const scope of ["submit", "admin"]) {
+        document.body.classList.toggle(`lacks-${scope}`, !caller.scopes.includes(scope));
+      }
     }, () => {});
   }
 }

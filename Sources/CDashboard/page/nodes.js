@@ -1,4 +1,4 @@
-// The nodes: who they are, what their slots run, what their disks keep; and what to do without a majority.
+// The Nodes view: replicas and failovers, the list of members, and recovery after a loss of quorum.
 
 import {
   button,
@@ -29,42 +29,44 @@ import {
   toast,
   whole,
 } from "./kit.js";
+import { activity } from "./activity.js";
+import { replicas } from "./replicas.js";
 
 const words = {
-  alive: "alive",
-  suspect: "does not answer",
-  dead: "gone",
-  left: "has left",
-  joining: "joins",
-  absent: "absent",
+  alive: "Alive",
+  suspect: "Not responding",
+  dead: "Down",
+  left: "Left",
+  joining: "Joining",
+  absent: "Absent",
 };
 const lamps = { alive: "completed", suspect: "pending", dead: "failed" };
-const list = (names) => [...new Set(names)].join(", ") || "nobody";
+const list = (names) => [...new Set(names)].join(", ") || "None";
 const state = (m) =>
-  h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "takes no new work" : words[m.state] ?? m.state);
+  h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "Draining" : words[m.state] ?? m.state);
 
-async function tell(name, verb, words) {
+async function command(name, verb, confirmation) {
   await send("POST", ["nodes", name, verb]);
-  toast(`${name} ${words}`);
+  toast(confirmation);
 }
 
 const drain = (name) =>
   sure(
-    `Drain ${name}`,
-    "It takes no new work until it is started again, and finishes or hands over what it has.",
+    `Drain ${name}?`,
+    "The node finishes or hands over its tasks, and accepts no new work until it is restarted.",
     "Drain",
-    () => tell(name, "drain", "takes no new work"),
+    () => command(name, "drain", `Draining ${name}`),
   );
 const leave = (name) =>
   sure(
-    `Let ${name} leave`,
-    "It finishes or hands over what it has, then its process ends.",
-    "Let it leave",
-    () => tell(name, "leave", "hands over its tasks, and leaves"),
+    `Remove ${name} from the cluster?`,
+    "The node finishes or hands over its tasks, leaves the cluster, and exits.",
+    "Remove node",
+    () => command(name, "leave", `${name} is leaving the cluster`),
     name,
   );
 
-// What this page last knew of each node: one that is gone tells nothing any more.
+// The last sample from each node, since a node that is down reports nothing.
 const last = new Map();
 on("sample", ({ nodes, at }) => {
   for (const [name, node] of Object.entries(nodes)) if (node) last.set(name, { ...node, at });
@@ -76,14 +78,15 @@ function gone(m) {
     ),
     was = last.get(m.name);
   return [
-    facts([["State", [state(m), " since ", time(m.since)]], ["For clients", h("code", m.http)], [
-      "It last had",
-      was && `${number(was.open)} open, ${running(was)} running`,
-    ], ["Since its start", was && `${number(was.done)} done, ${number(was.failed)} failed`]]),
+    facts([["Status", state(m)], ["Status changed", time(m.since)], ["HTTP address", h("code", m.http)], [
+      "Last known tasks",
+      was && `${number(was.open)} unfinished, ${running(was)} running`,
+    ], ["Since startup", was && `${number(was.done)} completed, ${number(was.failed)} failed`]]),
     taken.length > 0 &&
     table(
-      ["Its tasks are at", "Taken over", "Were running", "Still open"],
+      ["New owner", "Recovered", "Interrupted", "Unfinished"],
       taken.map((t) => [to(["nodes", t.to], t.to), ...[t.recovered, t.was_running, t.left].map(number)]),
+      "Failovers",
     ),
   ];
 }
@@ -93,58 +96,55 @@ function details(m, worker) {
   if (["dead", "left"].includes(m.state)) return gone(m);
   return [
     facts([
-      ["State", [state(m), " since ", time(m.since)]],
-      ["For clients", h("code", m.http)],
-      ["For nodes", h("code", m.peer)],
-      ["Tasks", `${number(m.load.open)} open, ${number(m.load.ready)} of them ready`],
+      ["Status", state(m)],
+      ["Status changed", time(m.since)],
+      ["HTTP address", h("code", m.http)],
+      ["Peer address", h("code", m.peer)],
+      ["Tasks", `${number(m.load.open)} unfinished, ${number(m.load.ready)} ready`],
       [
-        "Since its start",
-        `${number(m.completed)} done, ${number(m.failed)} failed, ${number(m.stolen)} taken from others`,
+        "Since startup",
+        `${number(m.completed)} completed, ${number(m.failed)} failed, ${number(m.stolen)} stolen from other nodes`,
       ],
-      ["Is back", before && [`${before.to} took over its ${plural(before.recovered, "task")} `, time(before.at)]],
-      ["Its copies are at", list(ledgers.filter((l) => l.primary === m.name).flatMap((l) => l.backups))],
-      ["It keeps copies of", list(ledgers.filter((l) => l.backups.includes(m.name)).map((l) => l.primary))],
-      [
-        "Journal",
-        m.disk &&
-        `${bytes(m.disk.journal_bytes)}${m.disk.full ? ", and the disk is full" : ""}; the slowest sync took ${
-          seconds(m.disk.worst_sync_seconds)
-        }`,
-      ],
-      ["Loop", m.turns && `late by up to ${seconds(m.turns.longest_seconds)}`],
+      ["Last failover", before && [`${before.to} took over ${plural(before.recovered, "task")} `, time(before.at)]],
+      ["Replicates to", list(ledgers.filter((l) => l.primary === m.name).flatMap((l) => l.backups))],
+      ["Holds replicas for", list(ledgers.filter((l) => l.backups.includes(m.name)).map((l) => l.primary))],
+      ["Journal size", m.disk && `${bytes(m.disk.journal_bytes)}${m.disk.full ? " (disk full)" : ""}`],
+      ["Slowest disk sync", m.disk && seconds(m.disk.worst_sync_seconds)],
+      ["Max event loop lag", m.turns && seconds(m.turns.longest_seconds)],
     ]),
-    worker?.reachable && dim(`Runs ${worker.task_types.join(", ")}`),
+    worker?.reachable && dim(`Built-in task types: ${worker.task_types.join(", ")}`),
     worker?.reachable &&
     table(
-      ["Slot", "Runs", "Queue", "Owner", "For"],
+      ["Slot", "Task", "Queue", "Owner", "Duration"],
       worker.slots.map((
         s,
         i,
       ) => [
         i + 1,
-        s.busy ? to(["tasks", s.task_id], s.task_type) : dim("free"),
+        s.busy ? to(["tasks", s.task_id], s.task_type) : dim("Idle"),
         s.queue && label(s.queue),
         s.owner,
         s.since && lasted(s.since),
       ]),
+      "Slots",
     ),
   ];
 }
 
 function panel(name) {
-  const tools = h("span"), body = h("div.body");
+  const tools = h("div.tools.needs-admin"), body = h("div.body");
   const renew = repeat(1000, async (ask) => {
     const workers = await ask("/api/workers").catch(() => null), m = live.cluster?.members.find((m) => m.name === name);
     if (!m) return;
     show(
       tools,
       ["alive", "suspect"].includes(m.state) &&
-        [button("Drain", () => drain(name), "small"), " ", button("Let it leave", () => leave(name), "small")],
+        [button("Drain", () => drain(name)), button("Remove from cluster", () => leave(name))],
     );
     show(body, details(m, workers?.nodes.find((n) => n.node === name)));
   });
   on("cluster", renew);
-  return h("aside.card.panel", { "aria-label": `Node ${name}` }, head(name, tools), body);
+  return h("aside.card.panel", { "aria-label": `Node ${name}` }, head(name), tools, body);
 }
 
 function nodes(main, route, app) {
@@ -153,15 +153,20 @@ function nodes(main, route, app) {
     sample = (m, f) => live.sample?.nodes[m.name] ? f(live.sample.nodes[m.name]) : "–";
   async function read(ask) {
     const { members: all, losses: lost, view: { voters, copies } } = live.cluster ?? await ask("/api/cluster");
-    show(summary, `${voters.length} vote, ${Math.floor(voters.length / 2) + 1} suffice; ${copies} copies of each task`);
+    show(
+      summary,
+      `Quorum: ${Math.floor(voters.length / 2) + 1} of ${
+        plural(voters.length, "voting node")
+      }. Replicas per task: ${copies}.`,
+    );
     show(
       losses,
       lost.map((l) =>
         h(
           "p.alarm",
-          `${
-            l.tasks === null ? "An unknown number of" : number(l.tasks)
-          } tasks of ${l.primary} are lost: no disk with a copy is left`,
+          `Lost ${
+            l.tasks === null ? "an unknown number of tasks" : plural(l.tasks, "task")
+          } owned by ${l.primary}, because no replica remained.`,
         )
       ),
     );
@@ -175,17 +180,22 @@ function nodes(main, route, app) {
     panel,
     columns: [
       col("main", "Node", (m) => to(["nodes", m.name], label(m.name))),
-      col("", "State", state),
-      col("less", "Votes", (m) => m.voter ? "yes" : "no"),
-      col("num less", "Journal", (m) => bytes(m.disk?.journal_bytes)),
-      col("num less", "Done", (m) => sample(m, (n) => number(n.done))),
-      col("num", "Running", (m) => sample(m, (n) => `${running(n)} of ${n.slots}`), "runs"),
-      col("num", "Open", (m) => sample(m, (n) => number(n.open)), "open"),
+      col("", "Status", state),
+      col("less", "Voting", (m) => m.voter ? "Yes" : "No"),
+      col("num less", "Journal size", (m) => bytes(m.disk?.journal_bytes)),
+      col("num less", "Completed", (m) => sample(m, (n) => number(n.done))),
+      col("num", "Busy slots", (m) => sample(m, (n) => `${running(n)} of ${n.slots}`), "Busy slots"),
+      col("num", "Unfinished tasks", (m) => sample(m, (n) => number(n.open)), "Unfinished"),
     ],
   });
-  main.append(members.element);
+  const diagram = h("div.scene", replicas(), activity());
+  main.append(diagram, members.element);
   on("cluster", members.renew);
-  return (to) => !to.query.has("missing") && members.update(to);
+  return (to) => {
+    // The diagram would push the panel of a selected node out of view.
+    diagram.hidden = to.path.length > 0;
+    return !to.query.has("missing") && members.update(to);
+  };
 }
 
 const ledgers = (title, items) =>
@@ -193,7 +203,11 @@ const ledgers = (title, items) =>
   h(
     "section",
     h("h2", title),
-    table(["Tasks of", "Copies are at", "There now"], items.map((l) => [l.founder, list(l.replicas), list(l.living)])),
+    table(
+      ["Original owner", "Replicas on", "Reachable replicas"],
+      items.map((l) => [l.founder, list(l.replicas), list(l.living)]),
+      title,
+    ),
   );
 
 async function recovery(place) {
@@ -203,14 +217,14 @@ async function recovery(place) {
     lost = r.lost_ledgers.length > 0;
   const recover = () =>
     sure(
-      "Go on without them",
-      `Only if ${missing || "the missing nodes"} will not come back. ${
-        lost ? "Tasks whose copies are all missing are given up." : "Every task has a copy here."
+      "Recover without the missing nodes?",
+      `Continue only if ${missing || "the missing nodes"} will never return. ${
+        lost ? "Tasks that have no reachable replica will be lost." : "Every task has a reachable replica."
       }`,
-      "Go on without them",
+      "Recover cluster",
       async () => {
         await send("POST", "/api/cluster/recover", null, r.needed ? null : { give_up: true });
-        toast("The cluster goes on");
+        toast("Cluster recovered");
       },
       live.cluster.name,
     );
@@ -219,21 +233,24 @@ async function recovery(place) {
     r.needed
       ? h(
         "p.alarm",
-        `The cluster stands still: ${
+        `The cluster has lost quorum: it needs ${r.majority} of ${r.voters} voting nodes, and has ${
           r.voters - names.length
-        } of ${r.voters} voters are there, and ${r.majority} have to be. Missing: ${missing}.`,
+        }. Missing: ${missing}.`,
       )
       : h(
         "p",
         missing
-          ? `Missing: ${missing}. But a majority is there, so the cluster decides by itself.`
-          : "Nobody is missing: there is nothing to do.",
+          ? `Missing: ${missing}. The cluster still has quorum, so failover is automatic.`
+          : "All voting nodes are reachable.",
       ),
     names.length > 0 &&
-      h("p", "Start the missing nodes again, with the disks that they had: then all goes on, and nothing is lost."),
-    ledgers("Would be given up", r.lost_ledgers),
-    ledgers("Is kept", r.kept_ledgers),
-    (r.needed || lost) && h("p", button("They will not come back …", recover, "danger")),
+      h(
+        "p",
+        "Restart the missing nodes with their original data directories. The cluster then resumes without data loss.",
+      ),
+    ledgers("Tasks that recovery would lose", r.lost_ledgers),
+    ledgers("Tasks that recovery would keep", r.kept_ledgers),
+    (r.needed || lost) && h("p", button("Recover without the missing nodes…", recover, "danger needs-admin")),
   );
 }
 
@@ -244,7 +261,7 @@ export default {
   open(main, route, app) {
     if (!route.query.has("missing")) return nodes(main, route, app);
     const place = h("div.body.recovery");
-    main.append(h("section.card", h("header", h("h1", "When nodes are missing")), place));
+    main.append(h("section.card", h("header", h("h1", "Cluster recovery")), place));
     repeat(3000, () => recovery(place), (error) => show(place, problem(error)));
     return (to) => to.query.has("missing");
   },

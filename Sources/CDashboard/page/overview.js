@@ -1,9 +1,10 @@
-// The first page: the cluster at work.
+// The Overview: throughput, failures, alerts and queues.
 
 import {
   all,
   away,
   chip,
+  curl,
   h,
   head,
   link,
@@ -13,85 +14,83 @@ import {
   number,
   oldest,
   on,
+  plural,
+  rate,
   repeat,
   running,
   seconds,
+  shell,
   show,
   sum,
   to,
   total,
   word,
 } from "./kit.js";
-import { queueList, why } from "./queues.js";
-import { troubles } from "./alerts.js";
-import { plot, smooth, spark } from "./plot.js";
-import { stage } from "./replicas.js";
-import { card } from "./activity.js";
+import { samplesButton } from "./activity.js";
+import { alerts } from "./alerts.js";
 import { note, stories } from "./failover.js";
+import { plot, smooth } from "./plot.js";
+import { queueList, why } from "./queues.js";
 
-const figure = (title, value, unit, hint, kind, values, href) =>
-  h(
-    href ? "a.figure" : "div.figure",
-    { href },
-    h("h2", title),
-    h("p", h("strong", value), " ", unit),
-    h("span.hint", hint),
-    spark(kind, values),
-  );
+const figure = (title, href, value, unit, hint) =>
+  h("a.figure", { href }, h("h2", title), h("p", h("strong", value), " ", h("span", unit)), h("span.hint", hint));
+
+function longestWait(queues) {
+  const [queue, longest] = oldest(live.sample.queues),
+    paused = queues.find((q) => q.settings.paused && q.oldest_age_seconds > longest);
+  if (paused) return `Oldest: ${seconds(paused.oldest_age_seconds)} in ${paused.name} (paused)`;
+  return queue ? `Oldest: ${seconds(longest)} in ${queue}` : "No backlog of ready tasks";
+}
+
+function workersFigure(workers) {
+  const online = workers.filter((w) => w.state !== "silent"), offline = workers.length - online.length;
+  // A worker that does not report its slots has at least as many as it uses.
+  const slots = `${number(sum(online, (w) => w.busy))} of ${
+    plural(sum(online, (w) => w.slots ?? w.busy), "slot")
+  } busy`;
+  return figure("Workers", "#workers", number(online.length), "online", [
+    online.length ? slots : "No workers connected",
+    offline > 0 && `, ${offline} offline`,
+  ]);
+}
 
 function figures(queues, workers) {
-  const all = nodes(), { rates, cluster, sample } = live, letters = sum(all, (n) => n.letters);
-  const [queue, longest] = oldest(sample.queues),
-    [time, ...unit] = seconds(longest).split(" "),
-    least = cluster?.members.some((m) => m.state === "suspect") ? "at least " : "";
-  const held = queues.find((q) => q.settings.paused && q.oldest_age_seconds > longest),
-    waits = why(queues),
-    slots = sum(workers, (w) => w.slots ?? 0);
+  const { rates, cluster } = live,
+    letters = sum(nodes(), (n) => n.letters),
+    reasons = why(queues),
+    waiting = sum(reasons, ([, n]) => n);
+  const onWorkers = sum(workers.filter((w) => w.state !== "silent"), (w) => w.busy), onNodes = sum(nodes(), running);
+  // The tasks of a node that does not respond are missing from the count.
+  const incomplete = cluster?.members.some((m) => m.state === "suspect") ? "+" : "";
   return [
+    figure("Throughput", "#types", rate(rates.done), "completed/s", `${rate(rates.accepted)} submitted/s`),
     figure(
-      "Oldest wait",
-      time,
-      unit.join(" "),
-      held
-        ? `but ${seconds(held.oldest_age_seconds)} in ${held.name}, paused`
-        : queue
-        ? `in ${queue}`
-        : "nothing waits",
-      "pending",
-      total("oldest", 60),
-      "#queues",
+      "Failures",
+      "#errors",
+      number(letters),
+      letters === 1 ? "dead letter" : "dead letters",
+      `${rate(rates.failed)} failures/s`,
+    ),
+    figure(
+      "Waiting",
+      "#tasks?status=pending,scheduled,blocked",
+      number(waiting) + incomplete,
+      waiting === 1 ? "task" : "tasks",
+      longestWait(queues),
     ),
     figure(
       "Running",
-      number(sum(all, running)),
-      `of ${number(sum(all, (n) => n.slots))} slots`,
-      workers.length ? `and ${sum(workers, (w) => w.busy)} of ${slots} at workers` : "at the nodes",
-      "processing",
-      total("running", 60),
       "#tasks?status=processing",
+      number(onWorkers + onNodes),
+      onWorkers + onNodes === 1 ? "task" : "tasks",
+      `${number(onWorkers)} on workers, ${number(onNodes)} on nodes`,
     ),
-    figure(
-      "Done per second",
-      number(rates.done),
-      "",
-      `${number(rates.accepted)} accepted per second`,
-      "completed",
-      smooth(total("done", 60)),
-    ),
-    figure(
-      "Failed for good",
-      number(letters),
-      "",
-      letters ? "look at them" : "nothing has",
-      "failed",
-      total("failed", 60),
-      "#failed",
-    ),
+    workersFigure(workers),
     h(
       "div.chips",
-      `Waiting: ${least}${number(sum(waits, ([, n]) => n))}`,
-      waits.map(([mark, count, filter]) => chip({ title: word(mark), mark, count }, link("tasks", filter))),
-      to("types", "What was slow last night?", { span: "night" }),
+      h("span.second", reasons.length ? "Waiting by reason" : "No tasks are waiting"),
+      reasons.map(([mark, count, filter]) => chip({ title: word(mark), mark, count }, link("tasks", filter))),
+      to("types", "Slowest task types last night", { span: "night" }),
     ),
   ];
 }
@@ -99,34 +98,44 @@ function figures(queues, workers) {
 let paused = {};
 on("sample", ({ queues }) => {
   for (const [name, q] of Object.entries(queues)) {
-    if (name in paused && paused[name] !== q.paused) note(`${name} was ${q.paused ? "paused" : "resumed"}`);
+    if (name in paused && paused[name] !== q.paused) note(`Queue ${name} was ${q.paused ? "paused" : "resumed"}`);
   }
   paused = Object.fromEntries(Object.entries(queues).map(([name, q]) => [name, q.paused]));
 });
 
+const noQueues = () => [
+  h("h2", "No tasks yet"),
+  h("p", "Submit a task from the command line:"),
+  shell(curl('{"task_type": "noop"}')),
+  samplesButton(),
+];
+
 export default {
-  name: "now",
-  title: "Now",
-  key: "n",
+  name: "overview",
+  title: "Overview",
+  key: "hn",
   open(main, route, app) {
     let known = [], workers = [], second;
     const queues = queueList(
       app,
       (all) => (known = all).toSorted((a, b) => (b.oldest_age_seconds ?? -1) - (a.oldest_age_seconds ?? -1)),
       10,
-      { head: head("Queues", away("queues", "All queues")) },
+      { head: head("Queues", away("queues", "All queues")), empty: noQueues },
     );
-    repeat(2000, async (ask) => workers = (await all("workers", ask)).filter((w) => w.state !== "silent"));
-    const numbers = h("section.card.figures", { "aria-label": "In short" }),
+    repeat(2000, async (ask) => workers = await all("workers", ask));
+    const numbers = h("section.card.figures", { "aria-label": "Summary" }),
       plots = [
-        [plot({ title: "Done per second", kind: "completed", format: number, least: 10 }), () => smooth(total("done"))],
+        [
+          plot({ title: "Completed per second", kind: "completed", format: rate, least: 2 }),
+          () => smooth(total("done")),
+        ],
+        [plot({ title: "Failures per second", kind: "failed", format: rate, least: 2 }), () => smooth(total("failed"))],
         [plot({ title: "Oldest wait", kind: "pending", format: seconds, least: 1 }), () => total("oldest")],
       ];
     main.append(
-      h("h1.hidden", "The cluster now"),
-      troubles(),
+      h("h1.hidden", "Overview"),
       numbers,
-      h("div.scene", stage(), card()),
+      alerts(),
       h("div.plots", plots.map(([{ element }]) => element)),
       queues.element,
     );
@@ -139,8 +148,8 @@ export default {
           values: values(),
           from: now() - 599000,
           step: 1000,
-          about: "last 10 minutes",
-          marks: stories.map((s) => ({ at: s.at, words: `${s.node} gone` })),
+          about: "Last 10 min",
+          marks: stories.map((s) => ({ at: s.at, words: `${s.node} failed` })),
         });
       }
     }

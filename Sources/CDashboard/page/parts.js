@@ -1,8 +1,9 @@
 // Parts that several pages use: buttons, links, fields, tables, values to copy, dialogs and short messages.
 
-import { all, home } from "./api.js";
+import { all, home, Problem } from "./api.js";
 import { h, show } from "./dom.js";
-import { bytes, number, shape } from "./format.js";
+import { bytes, capitalize, number, shape } from "./format.js";
+import { editedJSON, indent } from "./json.js";
 import { emit } from "./state.js";
 
 export const dim = (...children) => h("span.second", children);
@@ -94,7 +95,7 @@ export function form(settings, was, save) {
   const submit = button("Save", () => save(now()), "primary");
   // Its key has it made anew only if somebody has changed a setting: what is being typed stays.
   const element = h(
-    "div.form",
+    "div.form.needs-admin",
     { key: JSON.stringify(was), on: { input: () => submit.disabled = !Object.keys(now()).length } },
     settings.map(([name, title, placeholder]) =>
       field(title, { name, inputmode: "decimal", placeholder, value: was[name] })
@@ -105,13 +106,31 @@ export function form(settings, was, save) {
   return (place) => place.firstChild?.key === element.key || place.replaceChildren(element);
 }
 
+// The trimmed values of all named controls in `element`.
+export const values = (element) =>
+  Object.fromEntries([...element.querySelectorAll("[name]")].map(({ name, value }) => [name, value.trim()]));
+
+// An editor for the JSON text `original`. `read()` returns a RawJSON, or throws an error that names the field.
+export function jsonField(title, original = "null", props = {}) {
+  const text = indent(original), rows = Math.max(3, Math.min(12, text.split("\n").length + 1));
+  const input = h("textarea", { rows, spellcheck: "false", ...props }, text);
+  function read() {
+    try {
+      return editedJSON(input.value, original);
+    } catch (error) {
+      throw new Problem({ title: "Invalid JSON", detail: `${title}: ${error.message}` });
+    }
+  }
+  return { element: h("label.field", h("span", `${title} (JSON)`), input), input, read };
+}
+
 export const head = (title, ...more) => h("header", h("h2", title), more);
 export const chip = ({ title, mark, count }, href, chosen) =>
   h(
     "a.button.chip",
     { key: title, href, "aria-current": chosen && "true" },
     mark && shape(mark),
-    title,
+    capitalize(title),
     count > 0 && h("b", number(count)),
   );
 
@@ -140,32 +159,24 @@ export const copy = (text, what) =>
 
 const LIMIT = 65536;
 
-// A value of a user as text: its first 64 KiB, since more would make the page slow.
+// Shows JSON text, or the content of a JSON string. Only the first 64 KiB are rendered, since more would slow the page down.
 export function value(title, json, size) {
-  const text = typeof json === "string" ? json : JSON.stringify(json, null, 2);
+  const text = json.startsWith('"') ? JSON.parse(json) : json.length > 16 * LIMIT ? json : indent(json);
   return h(
     "section.value",
-    h("header", h("h3", title), dim(bytes(size ?? text.length)), copy(text, title)),
+    h("header", h("h3", title), dim(bytes(size ?? json.length)), copy(text, title.toLowerCase())),
     h("pre", { tabindex: 0, "aria-label": title }, text.slice(0, LIMIT)),
-    text.length > LIMIT && dim(`These are the first ${bytes(LIMIT)}. Copy gives all.`),
+    text.length > LIMIT && dim(`Showing the first ${bytes(LIMIT)}. Copy includes the full value.`),
   );
 }
 
-export const shell = (line) => h("div.shell", h("code", line), copy(line, "the line"));
+export const shell = (line) => h("div.shell", h("code", line), copy(line, "command"));
 
 // The line that submits a task.
 export function curl(body) {
   const quote = (text) => /^[\w./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
   return `curl -s --json ${quote(body)} ${quote(`${home}/api/tasks`)}`;
 }
-
-// JSON whose large numbers stay what they are, where the browser can do that.
-export const parse = (text) =>
-  JSON.parse(
-    text,
-    (key, value, context) =>
-      context?.source && Number.isInteger(value) && !Number.isSafeInteger(value) ? JSON.rawJSON(context.source) : value,
-  );
 
 export function say(words) {
   const region = document.getElementById("status");
@@ -177,7 +188,7 @@ export const problem = (error) =>
   h(
     "div.alarm",
     { role: "alert" },
-    h("b", error.title ?? "Error"),
+    h("b", error.title ?? "Error", ":"),
     " ",
     error.detail ?? error.message,
     error.errors?.length > 0 && h("ul", error.errors.map((e) => h("li", e.pointer && `${e.pointer}: `, e.detail))),
@@ -186,7 +197,7 @@ export const problem = (error) =>
 // Ends when it is closed. `actions`: {label, kind, run}; the last one is done by Enter if it is "primary". Its error is shown, and
 // the dialog stays. `typed`: what has to be typed before a "danger".
 export function dialog({ title, body, actions = [], wide, cancel = "Cancel", typed }) {
-  const errors = h("div"), check = typed && field(["Type ", h("code", typed)], { placeholder: "" });
+  const errors = h("div"), check = typed && field(["Type ", h("code", typed), " to confirm"], { placeholder: "" });
   const away = h("button", { on: { click: () => element.close() } }, actions.length ? cancel : "Close");
   const buttons = actions.map(({ label, kind, run }) =>
     h("button", {
@@ -219,7 +230,8 @@ export function dialog({ title, body, actions = [], wide, cancel = "Cancel", typ
   const first = element.querySelector("input, select, textarea") ??
     buttons.findLast((b) => b.className === "primary") ?? away;
   first.focus();
-  first.select?.();
+  // Selecting a whole payload would let one keystroke replace it.
+  if (first.tagName === "INPUT") first.select();
   return new Promise((resolve) =>
     element.onclose = () => {
       element.remove();
@@ -229,7 +241,7 @@ export function dialog({ title, body, actions = [], wide, cancel = "Cancel", typ
 }
 
 export const sure = (title, body, label, run, typed) =>
-  dialog({ title, body, typed, cancel: "No", actions: [{ label, kind: "danger", run }] });
+  dialog({ title, body, typed, cancel: "Go back", actions: [{ label, kind: "danger", run }] });
 
 // A line that goes after 8 s, but not under the pointer or with the focus. `label`: a button that does `f`; then the answer is true.
 export function toast(words, label, f = () => {}) {

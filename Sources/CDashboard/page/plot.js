@@ -33,7 +33,26 @@ export function spark(kind, values) {
   );
 }
 
-const LEFT = 16, TOP = 12, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE = 60000;
+// Annotations get a band above the plot area, and axis labels a gutter beside it, so that no text overlaps the data.
+const LEFT = 56, RIGHT = 16, TOP = 22, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE = 60000;
+const CHARACTER_WIDTH = 7, MAX_ANNOTATION = 24;
+
+// Draws a line for each mark. Labels are placed from the newest to the oldest, and one that would overlap another is left out.
+function annotations(marks, place, width) {
+  let free = width - 4;
+  return marks.filter((mark) => place(mark.at) >= LEFT).sort((a, b) => b.at - a.at).map(({ at, words }) => {
+    const x = Math.min(width - RIGHT, place(at)),
+      text = words.length > MAX_ANNOTATION ? `${words.slice(0, MAX_ANNOTATION - 1)}…` : words;
+    const length = text.length * CHARACTER_WIDTH,
+      end = Math.min(free, Math.max(x + length / 2, length + 4)),
+      fits = end >= x && end >= length;
+    if (fits) free = end - length - 8;
+    return [
+      svg("path.mark", { d: `M${x} ${TOP - 5}V${LOW}` }),
+      fits && svg("text.marked", { x: end - length / 2, y: TOP - 9, "text-anchor": "middle" }, text),
+    ];
+  });
+}
 
 // The next round number, so that the axis does not change with each sample.
 const round = (n) => {
@@ -60,10 +79,15 @@ export function plot({ title, kind, format, least, zoom }) {
       head,
       h("h2", title),
       h("span.second.small", data.about),
-      button(numbers ? "As a picture" : "As a table", () => {
-        numbers = !numbers;
-        draw();
-      }, "quiet small"),
+      button(
+        numbers ? "Chart" : "Table",
+        () => {
+          numbers = !numbers;
+          draw();
+        },
+        "quiet small",
+        `Show ${title} as a ${numbers ? "chart" : "table"}`,
+      ),
     );
     show(view, numbers ? h("div.numbers", { key: "table", tabindex: 0 }, figures(data.values)) : picture(data));
   }
@@ -71,7 +95,7 @@ export function plot({ title, kind, format, least, zoom }) {
   function picture({ values, from, step, marks }) {
     const last = values.length - 1,
       most = round(Math.max(least, ...values.filter(known))),
-      right = width - LEFT,
+      right = width - RIGHT,
       place = (at) => x((at - from) / step);
     const x = (i) => LEFT + i / last * (right - LEFT),
       y = (v) => LOW - v / most * (LOW - TOP),
@@ -88,6 +112,7 @@ export function plot({ title, kind, format, least, zoom }) {
     const lost = (i) => values[i] === undefined,
       first = values.findIndex((v) => v !== undefined),
       gap = (i) => first >= 0 && i > first && i < last && lost(i) && (step > 1000 || lost(i - 1) || lost(i + 1));
+    const hovered = marks.filter((m) => Math.abs(place(m.at) - pointer) < 6).map((m) => `\n${m.words}`).join("");
     const point = (event) => {
       pointer = event.type === "pointermove" ? event.offsetX : null;
       draw();
@@ -115,7 +140,11 @@ export function plot({ title, kind, format, least, zoom }) {
         [0, most / 2, most].map(
           (v) => [
             svg("path.level", { d: `M${LEFT} ${y(v)}H${right}` }),
-            v > 0 && svg("text", { x: LEFT, y: y(v) + 14 }, format(v)),
+            svg(
+              "text",
+              { x: LEFT - 6, y: y(v) + 4, "text-anchor": "end" },
+              v ? format(v).replace(/(min|h) .*/, "$1") : "0",
+            ),
           ],
         ),
         ticks.map((at) =>
@@ -126,24 +155,14 @@ export function plot({ title, kind, format, least, zoom }) {
           )
         ),
         curve(values, x, y, LOW),
-        marks.filter((m) => place(m.at) >= LEFT).map(({ at, words }, i) => {
-          const u = Math.min(right, place(at)), left = u > width / 2;
-          return [
-            svg("path.mark", { d: `M${u} ${TOP}V${LOW}` }),
-            svg("text.marked", {
-              x: u + (left ? -6 : 6),
-              y: TOP + 14 + i % 4 * 15,
-              "text-anchor": left ? "end" : "start",
-            }, words),
-          ];
-        }),
+        annotations(marks, place, width),
         pointer !== null && svg("path.cross", { d: `M${x(i)} ${TOP}V${LOW}` }),
       ),
       pointer !== null &&
       h(
         "output.tip",
         { style: { left: `${Math.min(width - 150, x(i) + 8)}px` } },
-        `${dated(time(i))}  ${lost(i) ? "not known" : format(values[i])}`,
+        `${dated(time(i))}  ${lost(i) ? "No data" : format(values[i])}${hovered}`,
       ),
     ];
   }
@@ -154,7 +173,7 @@ export function plot({ title, kind, format, least, zoom }) {
         part.length
       );
     return table(
-      ["From", "Mean", "Most"],
+      ["Time", "Mean", "Max"],
       parts.reverse().map(([i, part]) => [dated(time(i)), format(sum(part) / part.length), format(Math.max(...part))]),
       title,
     );

@@ -16,7 +16,6 @@ import {
   list,
   notice,
   number,
-  plural,
   problem,
   repeat,
   seconds,
@@ -33,18 +32,18 @@ import { past } from "./history.js";
 
 // [setting, title, what an empty field means]
 const settings = [
-  ["concurrency", "Running at a time", "no limit"],
-  ["rate_limit", "Starts a second", "no limit"],
-  ["weight", "Weight: its share of the starts", "1"],
-  ["max_length", "Open tasks, then it refuses", "no limit"],
-  ["max_bytes", "Bytes of open tasks, likewise", "no limit"],
-  ["max_retries", "Retries, if a task names none", "3"],
-  ["timeout", "Seconds a try, likewise", "300"],
+  ["concurrency", "Concurrency limit", "No limit"],
+  ["rate_limit", "Rate limit (tasks/s)", "No limit"],
+  ["weight", "Scheduling weight", "1"],
+  ["max_length", "Max unfinished tasks", "No limit"],
+  ["max_bytes", "Max size (bytes)", "No limit"],
+  ["max_retries", "Default max retries", "3"],
+  ["timeout", "Default timeout (seconds)", "300"],
 ];
 
 function toggle({ name, settings: { paused } }, kind) {
   const verb = paused ? "Resume" : "Pause";
-  return button(verb, () => act.pause(name, !paused), kind, `${verb} ${name}`);
+  return button(verb, () => act.pause(name, !paused), `needs-admin ${kind ?? ""}`, `${verb} ${name}`);
 }
 
 const waits = ({ depth }) => depth.pending + depth.scheduled + depth.blocked;
@@ -69,7 +68,7 @@ export function queueList(app, order, size, more) {
     page: "queues",
     noun: "queue",
     source: whole(read, { size }),
-    empty: () => h("h2", "No queue has had a task"),
+    empty: () => [h("h2", "No queues yet"), h("p", "A queue is created when a task is first submitted to it.")],
     ...more,
     columns: [
       col(
@@ -78,33 +77,35 @@ export function queueList(app, order, size, more) {
         (
           { name, settings },
           query,
-        ) => [to(["queues", name], label(name), query), settings.paused && h("span.badge", "paused")],
+        ) => [to(["queues", name], label(name), query), settings.paused && h("span.badge", "Paused")],
         null,
         (q) => q.name,
       ),
-      col("num count", "Waiting", (queue) => bar("pending", waits(queue), most[0]), "waiting", waits),
-      col("says", "Why", (queue) =>
+      col("num count", "Waiting", (queue) => bar("pending", waits(queue), most[0]), "Waiting", waits),
+      col("says", "Waiting by reason", (queue) =>
         why([queue]).map((
           [reason, n, filter],
           i,
-          all,
         ) => [
           i > 0 && ", ",
-          to("tasks", `${all.length > 1 ? number(n) : ""} ${word(reason)}`, { queue: queue.name, ...filter }),
+          to("tasks", reason === "unserved" ? `${number(n)} without a worker` : `${number(n)} ${word(reason)}`, {
+            queue: queue.name,
+            ...filter,
+          }),
         ])),
-      col("num", "Oldest wait", (queue) => seconds(queue.oldest_age_seconds), "oldest", (q) => q.oldest_age_seconds),
+      col("num", "Oldest wait", (queue) => seconds(queue.oldest_age_seconds), "Oldest", (q) => q.oldest_age_seconds),
       col(
         "num count",
         "Running",
         ({ depth, settings: { concurrency } }) =>
           bar("processing", depth.processing, most[1], concurrency && dim(` of ${number(concurrency)}`)),
-        "runs",
+        "Running",
         (q) => q.depth.processing,
       ),
       col(
         "num wide",
-        "Failed",
-        ({ name, depth }) => depth.failed ? to("failed", number(depth.failed), { queue: name }) : "0",
+        "Dead letters",
+        ({ name, depth }) => depth.failed ? to("errors", number(depth.failed), { queue: name }) : "0",
         null,
         (q) => q.depth.failed,
       ),
@@ -113,9 +114,9 @@ export function queueList(app, order, size, more) {
         "In / out per second",
         ({ recent }) => `${recent.arrival_rate.toFixed(1)} / ${recent.completion_rate.toFixed(1)}`,
       ),
-      timed("Wait, 95 %", "wait"),
-      timed("Run, 95 %", "run"),
-      col("acts", "", (queue) => toggle(queue, "small")),
+      timed("p95 wait", "wait"),
+      timed("p95 run time", "run"),
+      col("acts needs-admin", "", (queue) => toggle(queue, "small")),
     ],
   });
 }
@@ -132,26 +133,25 @@ function panel(name) {
     show(tool, toggle(queue, was.paused ? "primary" : null));
     show(
       numbers,
-      was.paused && notice("Paused: nothing of it starts until somebody resumes it."),
-      held?.length > 0 && notice(`Waits for an open circuit breaker: ${held.join(", ")}`),
-      missing.length > 0 && notice(`Without what ${missing.join(", ")} owns`),
+      was.paused && notice("This queue is paused. Its tasks will not start until it is resumed."),
+      held?.length > 0 && notice(`The circuit breaker is open for these task types: ${held.join(", ")}`),
+      missing.length > 0 && notice(`These numbers are incomplete because ${missing.join(", ")} did not respond.`),
       h(
         "div.depths",
         why([queue]).map(([reason, n, filter]) => tile("tasks", n, reason, filter)),
         tile("tasks", depth.processing, "processing", { status: "processing" }),
-        tile("failed", depth.failed, "failed"),
+        tile("errors", depth.failed, "failed"),
       ),
       table(
-        ["In the last minute", "half", "95 %", "99 %"],
-        [["waited at most", wait], ["ran at most", run]].map((
-          [title, q],
-        ) => [title, ...[q.p50, q.p95, q.p99].map(seconds)]),
+        ["Last minute", "p50", "p95", "p99"],
+        [["Wait time", wait], ["Run time", run]].map(([title, q]) => [title, ...[q.p50, q.p95, q.p99].map(seconds)]),
+        "Latency",
       ),
     );
     form(
       settings,
       { ...was, weight: was.weight === 1 ? null : was.weight },
-      (changes) => act.set(["queues", name], changes, was, `has ${plural(Object.keys(changes).length, "new setting")}`),
+      (changes) => act.set(["queues", name], changes, was, `Saved the settings of queue ${name}`),
     )(holder);
   }, (error) => show(numbers, problem(error)));
   return h(
@@ -169,5 +169,5 @@ export default {
   title: "Queues",
   key: "q",
   open: (main, route, app) =>
-    alone(main, "Queues", queueList(app, (queues) => queues, 100, { panel, fields: [["text", "Part of a name"]] })),
+    alone(main, "Queues", queueList(app, (queues) => queues, 100, { panel, fields: [["text", "Search queues"]] })),
 };

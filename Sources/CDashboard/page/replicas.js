@@ -1,6 +1,6 @@
 // The stage: a lane for each node with its slots, and on its disk its own tasks and the copies that it keeps for others.
 
-import { h, live, minute, now, number, on, running, seconds, show, to } from "./kit.js";
+import { h, live, minute, now, number, on, plural, running, seconds, show, to } from "./kit.js";
 import { AGREED, calm, OWNED, SAFE, scene, SILENT } from "./failover.js";
 
 const short = (name) => name.match(/\d+$/)?.[0] ?? name.slice(0, 2);
@@ -34,12 +34,14 @@ function disk(name, all, story) {
   const add = (of, kind, open, words) =>
     rows.set(of, { of, kind, words, open: (rows.get(of)?.open ?? 0) + (open ?? 0) });
   for (const { primary, backups, was, open } of all) {
-    if (primary === name) add(was || name, was ? "own woke" : "own", open, was ? `of ${was}: was a copy` : "");
-    else if (backups.includes(name)) add(was || primary, "copy", open, `${was ? "new " : ""}copy of ${primary}`);
+    if (primary === name) add(was || name, was ? "own woke" : "own", open, was ? `taken over from ${was}` : "owned");
+    else if (backups.includes(name)) {
+      add(was || primary, "copy", open, `${was ? "newly " : ""}replicated from ${primary}`);
+    }
   }
   if (story?.shown >= OWNED) {
     const to = [...new Set([...story.takeovers.values()].map((t) => t.to))].join(" and ");
-    for (const l of story.before.ledgers) if (l.primary === name) add(name, "ghost", l.open, `now at ${to}`);
+    for (const l of story.before.ledgers) if (l.primary === name) add(name, "ghost", l.open, `moved to ${to}`);
   }
   return [...rows.values()].filter((r) => r.open || !/woke|ghost/.test(r.kind)).sort((a, b) =>
     (b.of === name) - (a.of === name) || a.of.localeCompare(b.of)
@@ -47,11 +49,11 @@ function disk(name, all, story) {
 }
 
 const words = {
-  alive: "alive",
-  still: "starts nothing",
-  silent: "does not answer",
-  gone: "gone",
-  draining: "takes no new work",
+  alive: "Alive",
+  still: "Not starting tasks",
+  silent: "Not responding",
+  gone: "Down",
+  draining: "Draining",
 };
 
 function lanes({ sample, stories, again }) {
@@ -87,7 +89,7 @@ function lane({ name, member, state, node, disk, flows }, scale) {
     owners = Object.entries(node?.running ?? {}).sort(([a], [b]) => (b === name) - (a === name)),
     many = count > 16;
   const tasks = owners.flatMap(([owner, n]) => Array(Math.min(n, 16)).fill(owner)),
-    others = owners.filter(([owner]) => owner !== name).map(([owner, n]) => `, ${n} of ${owner}`);
+    others = owners.filter(([owner]) => owner !== name).map(([owner, n]) => `, ${n} stolen from ${owner}`);
   const given = flows.filter((f) => f.to === name && f.from !== name && f.rate >= 0.5).sort((a, b) => b.rate - a.rate)
     .slice(0, 2);
   return h(
@@ -107,10 +109,7 @@ function lane({ name, member, state, node, disk, flows }, scale) {
     h(
       "div",
       { role: "cell" },
-      h(
-        "span.hidden",
-        node ? [`${running(node)} of ${count} slots run a task`, others] : "nothing is known of its slots",
-      ),
+      h("span.hidden", node ? [`${running(node)} of ${plural(count, "slot")} busy`, others] : "Slot usage unknown"),
       h(
         many ? "div.squares.many" : "div.squares",
         { ...hide, style: many ? { "--busy": `${node ? running(node) / count * 100 : 0}%` } : {} },
@@ -154,7 +153,7 @@ function chosen(items) {
   return items.filter((i) => busy.includes(i) || i.state !== "alive");
 }
 
-export function stage() {
+export function replicas() {
   const body = h("div.lanes", { role: "rowgroup" }),
     flight = h("div.flight", hide),
     title = h("span"),
@@ -164,21 +163,21 @@ export function stage() {
     "section.card.stage",
     h(
       "div",
-      { role: "table", "aria-label": "Nodes" },
+      { role: "table", "aria-label": "Slots and replicas" },
       h(
         "div.lane.heads",
         { role: "row" },
-        ["Node", "Runs", title].map((t) => h("div", { role: "columnheader" }, t)),
+        ["Node", "Slots", title].map((t) => h("div", { role: "columnheader" }, t)),
       ),
       body,
     ),
     flight,
     h(
       "p.legend",
-      sign("slot.busy", "", "runs a task"),
-      sign("slot.busy", "2", "runs one of node 2"),
-      sign("bar.own", "", "tasks that it owns"),
-      sign("bar", "", "copies, in case that another node ends"),
+      sign("slot.busy", "", "Busy slot"),
+      sign("slot.busy", "2", "Running a task stolen from node 2"),
+      sign("bar.own", "", "Owned tasks"),
+      sign("bar", "", "Replicas of other nodes' tasks"),
       rest,
     ),
   );
@@ -187,8 +186,11 @@ export function stage() {
     if (!live.sample || !live.cluster) return;
     const now = scene(), all = lanes(now), items = chosen(all);
     scale = measure(items, scale);
-    show(title, now.again ? `On its disk, as it was at ${minute(now.sample.at)}` : "On its disk");
-    show(rest, all.length > items.length && to("nodes", `${all.length - items.length} more nodes are well`));
+    show(
+      title,
+      now.again ? `Unfinished tasks on disk (replay of ${minute(now.sample.at)})` : "Unfinished tasks on disk",
+    );
+    show(rest, all.length > items.length && `${plural(all.length - items.length, "healthy node")} not shown`);
     element.classList.toggle("compact", items.length > 12);
     show(body, items.map((item) => lane(item, scale)));
   }

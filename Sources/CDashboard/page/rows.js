@@ -26,7 +26,7 @@ export function rows({ label, columns, id, select, keys = {}, kind = () => "", e
   const all = select &&
     h("input", {
       type: "checkbox",
-      "aria-label": "Select all that are shown",
+      "aria-label": "Select all rows on this page",
       on: { change: () => choose(items, all.checked) },
     });
   const body = h("tbody", { on: { keydown: key, click } });
@@ -37,7 +37,7 @@ export function rows({ label, columns, id, select, keys = {}, kind = () => "", e
       "thead",
       h(
         "tr",
-        select && h("th.pick", all),
+        select && h("th.pick.needs-submit", all),
         columns.map((c) =>
           h("th", {
             class: c.name + (c.by ? " sorts" : ""),
@@ -77,7 +77,7 @@ export function rows({ label, columns, id, select, keys = {}, kind = () => "", e
             class: `${kind(item)}${item.gone ? " gone" : ""}${chosen.has(id(item)) ? " chosen" : ""}`,
             "aria-current": id(item) === marked && "true",
           },
-          select && h("td.pick", h("input", { type: "checkbox", "aria-label": `Select ${id(item)}` })),
+          select && h("td.pick.needs-submit", h("input", { type: "checkbox", "aria-label": `Select ${id(item)}` })),
           columns.map((c) => h("td", { class: c.name, "data-label": c.label }, c.cell(item))),
         )
       ),

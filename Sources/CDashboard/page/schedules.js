@@ -1,202 +1,220 @@
-// Plans: schedules, topics with their subscriptions, and the messages that were published.
+// The Schedules view, with a dialog for creating and editing schedules.
 
 import {
   all,
   alone,
   button,
   col,
+  dialog,
   dim,
-  emit,
   exact,
   field,
+  get,
   h,
+  jsonField,
   label,
   link,
   list,
-  parse,
-  plural,
+  Problem,
   seconds,
   send,
   shell,
-  show,
+  taskTemplate,
   time,
   to,
   toast,
+  values,
   whole,
 } from "./kit.js";
 import { submit } from "./submit.js";
-import { flowList } from "./workflows.js";
 
-// A list of all that `/api/NOUNs` tells; without any: `words` and a line for a shell.
-const listing = (app, page, noun, options, words, line, drawn = (all) => all) =>
-  list(app, {
-    page,
-    noun,
-    ...options,
-    fields: [["text", "Part of a name or type"]],
-    empty: () => [h("h2", `No ${noun} yet`), h("p", words), shell(line)],
-    source: whole(async (ask) => drawn(await all(`${noun}s`, ask)), {
-      words: (item) => [item.name, item.topic, item.task.task_type],
-    }),
-  });
-
-function schedules(app) {
-  const known = (object) => Object.fromEntries(Object.entries(object).filter(([, value]) => value !== null));
-  const draft = ({ cron, time_zone, interval, overlap, catch_up, jitter, paused, task }) => ({
-    ...known({ cron, time_zone, interval, overlap, catch_up, jitter, paused }),
-    task: known(task),
-  });
-  const set = (s, changes) => send("PUT", ["schedules", s.name], { ...draft(s), ...changes }),
-    told = (s, words) => {
-      toast(`${s.name} ${words}`, "Undo", () => set(s));
-    };
-  return listing(
-    app,
-    "schedules",
-    "schedule",
-    {
-      columns: [
-        col(
-          "main",
-          "Schedule",
-          (s) => [
-            to("tasks", label(s.name), { schedule: s.name }),
-            s.paused ? h("span.badge", "paused") : s.problem && h("span.badge.bad", { title: s.problem }, "late"),
-          ],
-          null,
-          (s) => s.name,
-        ),
-        col(
-          "when",
-          "When",
-          (s) => s.cron ? [h("code", s.cron), dim(` ${s.time_zone}`)] : `every ${seconds(s.interval)}`,
-        ),
-        col("next", "Next", (s) => time(s.next[0]), "next", (s) => s.next[0]),
-        col("less", "Submits", (s) => [label(s.task.task_type), dim(" to ", label(s.task.queue))]),
-        col("fired less", "Last firings", (s) =>
-          s.recent.slice(0, 12).reverse().map((f) =>
-            h("a", {
-              href: f.task_id && link(["tasks", f.task_id]),
-              class: f.outcome,
-              title: `${exact(f.time)} ${f.outcome.replace("_", " ")}`,
-            })
-          )),
-        col("acts", "", (s) => [
-          button(
-            s.paused ? "Resume" : "Pause",
-            () => set(s, { paused: !s.paused }).then(() => told(s, s.paused ? "goes on" : "is paused")),
-            "small",
-          ),
-          button("Run now", () => submit(app, s.task), "small"),
-          button("End", () => send("DELETE", ["schedules", s.name]).then(() => told(s, "has ended")), "small"),
-        ]),
-      ],
-    },
-    "A task by the clock, which no single node has to remember:",
-    "./cluster schedule set tick --every 1m noop",
+// Every field of a schedule that a PUT request takes. PUT replaces the schedule, so an omitted field would be reset.
+function definition({ cron, time_zone, interval, overlap, catch_up, jitter, paused, task }) {
+  const fields = Object.entries({ cron, time_zone, interval, overlap, catch_up, jitter, paused }).filter(([, value]) =>
+    value !== null
   );
+  return { ...Object.fromEntries(fields), task: taskTemplate(task) };
 }
 
-// `*` stands for one word, `#` for any number of them.
-const fits = ([first, ...rest], topic) =>
-  first === undefined
-    ? !topic.length
-    : first === "#"
-    ? fits(rest, topic) || topic.length > 0 && fits(["#", ...rest], topic.slice(1))
-    : topic.length > 0 && (first === "*" || first === topic[0]) && fits(rest, topic.slice(1));
-
-function topics(app, place) {
-  const said = h("p.second"),
-    topic = field("Topic", { placeholder: "orders.eu.paid", on: { input: () => emit("acted") } }).lastChild;
-  const payload = field("Message, any JSON", { value: '{"order": 7}' }).lastChild,
-    hit = (s) => Boolean(topic.value) && fits(s.topic.split("."), topic.value.split("."));
-  place.append(
-    h(
-      "section.card",
-      h(
-        "div.body.form",
-        topic.parentNode,
-        payload.parentNode,
-        button("Publish", async () => {
-          const { id, tasks } = await send("POST", ["topics", topic.value], { payload: parse(payload.value) });
-          toast(`Published: ${plural(tasks.length, "task")}`);
-          if (id) app.go(link(["workflows", id]));
-        }, "primary"),
-        said,
-      ),
-    ),
-  );
-  return listing(
-    app,
-    "topics",
-    "subscription",
-    {
-      kind: (s) => hit(s) ? "hit" : "",
-      columns: [
-        col(
-          "main",
-          "Messages about",
-          (s) => h("code.topic", s.topic.split(/([*#])/).map((part, i) => i % 2 ? h("b", part) : part)),
-        ),
-        col("", "Go to", (s) => label(s.name)),
-        col("less", "As a task", (s) => [label(s.task.task_type), dim(" to ", label(s.task.queue ?? "default"))]),
-        col("acts", "", (s) =>
-          button(
-            "End",
-            async () => {
-              await send("DELETE", ["subscriptions", s.name]);
-              toast(
-                `${s.name} has ended`,
-                "Undo",
-                () => send("PUT", ["subscriptions", s.name], { topic: s.topic, task: s.task }),
-              );
-            },
-            "small",
-            `End ${s.name}`,
-          )),
-      ],
-    },
-    "A task for each message about a topic:",
-    "./cluster subscriptions set billing 'orders.*.paid' echo",
-    (all) => {
-      const names = all.filter(hit).map((s) => s.name);
-      show(
-        said,
-        !topic.value
-          ? "Type a topic to see who gets its messages."
-          : names.length
-          ? `Goes to ${names.join(" and ")}.`
-          : "Nobody has subscribed to this.",
-      );
-      return all;
-    },
-  );
-}
-
-const tabs = {
-  schedules: ["Schedules", schedules],
-  topics: ["Topics", topics],
-  messages: ["Messages", (app) => flowList(app, true)],
+const put = (name, body) => send("PUT", ["schedules", name], body);
+const confirm = (action, before) => {
+  toast(`${action} schedule ${before.name}`, "Undo", () => put(before.name, definition(before)));
 };
-const tab = (route) => tabs[route.name] ? route.name : "schedules";
+
+// Applies `change` to the latest definition, which may be newer than the row on screen.
+async function update(name, action, change) {
+  const before = await get(["schedules", name]);
+  await put(name, change(definition(before)));
+  confirm(action, before);
+}
+
+async function create(name, body) {
+  if (!name) throw new Problem({ title: "Missing name", detail: "enter a name for the schedule" });
+  if ((await all("schedules")).some((schedule) => schedule.name === name)) {
+    throw new Problem({
+      title: "Name already in use",
+      detail: `schedule ${name} exists; edit it, or choose another name`,
+    });
+  }
+  await put(name, body);
+  toast(`Created schedule ${name}`);
+}
+
+const overlaps = [["skip", "Skip the new run"], ["queue", "Queue the new run"], ["replace", "Cancel the previous run"]];
+const catchUps = [["none", "Skip them"], ["one", "Run the latest one"], ["all", "Run all (up to 100)"]];
+const defaults = {
+  cron: "",
+  time_zone: Intl.DateTimeFormat().resolvedOptions().timeZone,
+  overlap: "skip",
+  catch_up: "none",
+  task: {},
+};
+
+// Text that is not a number is sent as it is, so that the server reports it.
+const numeric = (text) => text === "" ? undefined : Number.isFinite(Number(text)) ? Number(text) : text;
+
+function editor(existing) {
+  const schedule = existing ?? defaults, { task } = schedule, payload = jsonField("Payload", task.payload);
+  const cronFields = [
+    field("Cron expression", { name: "cron", value: schedule.cron, placeholder: "0 9 * * 1-5" }),
+    field("Time zone", { name: "time_zone", value: schedule.time_zone, placeholder: "UTC" }),
+  ];
+  const intervalField = field("Interval (seconds)", {
+    name: "interval",
+    value: schedule.interval,
+    inputmode: "decimal",
+    placeholder: "3600",
+  });
+  const form = h(
+    "div.submit",
+    { on: { input: showTrigger } },
+    !existing && field("Name", { name: "name", placeholder: "nightly-report" }),
+    h(
+      "div.fields",
+      field("Trigger", { name: "trigger", value: schedule.interval ? "interval" : "cron" }, [[
+        "cron",
+        "Cron expression",
+      ], ["interval", "Fixed interval"]]),
+      cronFields,
+      intervalField,
+    ),
+    h(
+      "div.fields",
+      field("Task type", { name: "type", value: task.task_type, placeholder: "" }, "type"),
+      field("Queue", { name: "queue", value: task.queue, placeholder: "default" }, "queue"),
+      field("Priority (1 to 10)", { name: "priority", value: task.priority, inputmode: "numeric", placeholder: "5" }),
+    ),
+    payload.element,
+    h(
+      "div.fields",
+      field("If the previous run is unfinished", { name: "overlap", value: schedule.overlap }, overlaps),
+      field("Missed runs", { name: "catch_up", value: schedule.catch_up }, catchUps),
+      field("Jitter (seconds)", { name: "jitter", value: schedule.jitter, inputmode: "decimal", placeholder: "0" }),
+    ),
+    existing && h("p.second", "Settings that are not shown here, such as retries and metadata, are kept."),
+  );
+
+  function showTrigger() {
+    intervalField.hidden = values(form).trigger === "cron";
+    for (const element of cronFields) element.hidden = !intervalField.hidden;
+  }
+
+  function edited(current) {
+    const entered = values(form), isCron = entered.trigger === "cron";
+    return {
+      ...current,
+      cron: isCron ? entered.cron : undefined,
+      time_zone: isCron && entered.time_zone || undefined,
+      interval: isCron ? undefined : numeric(entered.interval),
+      overlap: entered.overlap,
+      catch_up: entered.catch_up,
+      jitter: numeric(entered.jitter),
+      task: {
+        ...current.task,
+        task_type: entered.type,
+        queue: entered.queue || undefined,
+        priority: numeric(entered.priority),
+        payload: payload.read(),
+      },
+    };
+  }
+
+  showTrigger();
+  const run = () => existing ? update(existing.name, "Saved", edited) : create(values(form).name, edited({}));
+  dialog({
+    title: existing ? `Edit schedule ${existing.name}` : "New schedule",
+    wide: true,
+    body: form,
+    actions: [{ label: existing ? "Save" : "Create", kind: "primary", run }],
+  });
+}
+
+const outcomes = { left_out: "skipped because of overlap" };
+const recentRuns = (schedule) =>
+  schedule.recent.slice(0, 12).reverse().map((run) =>
+    h("a", {
+      href: run.task_id && link(["tasks", run.task_id]),
+      class: run.outcome,
+      title: `${exact(run.time)}: ${outcomes[run.outcome] ?? run.outcome}`,
+    })
+  );
+
+function rowButtons(app, schedule) {
+  const { name, paused, task } = schedule,
+    admin = (text, click) => button(text, click, "small needs-admin", `${text} ${name}`);
+  return [
+    admin("Edit", async () => editor(await get(["schedules", name]))),
+    admin(
+      paused ? "Resume" : "Pause",
+      () => update(name, paused ? "Resumed" : "Paused", (current) => ({ ...current, paused: !paused })),
+    ),
+    button("Run now", () => submit(app, task, `Run ${name} now`), "small needs-submit", `Run ${name} now`),
+    admin("Delete", () => send("DELETE", ["schedules", name]).then(() => confirm("Deleted", schedule))),
+  ];
+}
 
 export default {
-  name: "plans",
-  title: "Plans",
-  key: "p",
-  also: Object.keys(tabs),
-  open(main, route, app) {
-    const name = tab(route);
-    main.append(
-      h(
-        "nav.tabs",
-        { "aria-label": "Plans" },
-        Object.entries(tabs).map(([key, [text]]) =>
-          h("a", { href: `#${key}`, "aria-current": key === name && "page" }, text)
-        ),
-      ),
-    );
-    const update = alone(main, tabs[name][0], tabs[name][1](app, main));
-    return (to) => tab(to) === name && update(to);
-  },
+  name: "schedules",
+  also: ["plans"],
+  title: "Schedules",
+  key: "sp",
+  open: (main, route, app) =>
+    alone(
+      main,
+      "Schedules",
+      list(app, {
+        page: "schedules",
+        noun: "schedule",
+        fields: [["text", "Search by name or task type"]],
+        commands: button("New schedule", () => editor(), "primary needs-admin"),
+        source: whole((ask) => all("schedules", ask), { words: (s) => [s.name, s.task.task_type] }),
+        empty: () => [
+          h("h2", "No schedules yet"),
+          h("p", "A schedule submits a task on a cron expression or at a fixed interval:"),
+          shell("apus schedules set tick --every 1m noop"),
+        ],
+        columns: [
+          col(
+            "main",
+            "Schedule",
+            (s) => [
+              to("tasks", label(s.name), { schedule: s.name }),
+              s.paused ? h("span.badge", "Paused") : s.problem && h("span.badge.bad", { title: s.problem }, "Late"),
+            ],
+            null,
+            (s) => s.name,
+          ),
+          col(
+            "when",
+            "Trigger",
+            (s) => s.cron ? [h("code", s.cron), dim(` ${s.time_zone}`)] : `Every ${seconds(s.interval)}`,
+          ),
+          col("next", "Next run", (s) => time(s.next[0]), "Next run", (s) => s.next[0]),
+          col("wide", "Task type", (s) => label(s.task.task_type)),
+          col("less", "Queue", (s) => label(s.task.queue)),
+          col("fired less", "Recent runs", recentRuns),
+          col("acts", "", (s) => rowButtons(app, s)),
+        ],
+      }),
+    ),
 };

@@ -30,8 +30,8 @@ export const whole = (read, { words = (item) => item.name, size = 100 } = {}) =>
       count: all.length,
       missing: answer.missing,
       pages: [
-        skip > 0 && ["Back", { skip: Math.max(0, skip - size) }, "["],
-        all.length > skip + size && ["Further", { skip: skip + size }, "]"],
+        skip > 0 && ["Previous", { skip: Math.max(0, skip - size) }, "["],
+        all.length > skip + size && ["Next", { skip: skip + size }, "]"],
       ].filter(Boolean),
     });
   }, view.failed);
@@ -67,7 +67,8 @@ export const paged = (name, read, { again, fits = () => true, behind, fixed = ()
       cursor = query.get("cursor"),
       page = (cursor, more) => read(ask, query, { limit: LIMIT, cursor, ...more });
     if (state.begun) {
-      if (fixed(query)) return;
+      // Repeating a long search is only cheap if it can be limited to new rows, which a range with a fixed end rules out.
+      if (fixed(query) || state.far && query.has("until")) return;
       // A search that has walked far is not made again: only what came since is looked through.
       const shown = lively(),
         last = shown.at(-1)?.id,
@@ -99,7 +100,7 @@ export const paged = (name, read, { again, fits = () => true, behind, fixed = ()
       far,
       pages: [
         cursor && [before.get(cursor) ? "Newer" : "Newest", { cursor: before.get(cursor) }, "["],
-        next && [until ? "Search on" : "Older", { cursor: next }, "]"],
+        next && [until ? "Continue search" : "Older", { cursor: next }, "]"],
       ].filter(Boolean),
     });
     view.set({ ...items.length < LIMIT && !cursor && await behind?.(ask, query, items), begun });

@@ -1,6 +1,23 @@
 // A dialog that submits a task, and shows the line for a shell that does the same.
 
-import { clock, curl, dialog, field, h, home, parse, send, shell, show, to, toast } from "./kit.js";
+import {
+  clock,
+  curl,
+  dialog,
+  field,
+  fromInput,
+  h,
+  home,
+  indent,
+  jsonField,
+  send,
+  shell,
+  show,
+  stringify,
+  to,
+  toast,
+  values,
+} from "./kit.js";
 
 const examples = {
   sleep: { seconds: 2 },
@@ -10,27 +27,26 @@ const examples = {
 };
 const priorities = Array.from(
   { length: 10 },
-  (_, i) => [String(10 - i), `${10 - i}${{ 0: ", first", 5: ", normal", 9: ", last" }[i] ?? ""}`],
+  (_, i) => [String(10 - i), `${10 - i}${{ 0: " (highest)", 5: " (normal)", 9: " (lowest)" }[i] ?? ""}`],
 );
-const times = [["", "at once"], ["60", "in a minute"], ["3600", "in an hour"], ["at", "at a time"]];
+const times = [["", "Now"], ["60", "In 1 minute"], ["3600", "In 1 hour"], ["at", "At a specific time"]];
 
-export function submit(app, task = {}) {
-  const text = (json) => JSON.stringify(json ?? null, null, 2);
-  let own = Boolean(task.task_type);
-  const payload = h(
-    "textarea",
-    { name: "payload", rows: 7, spellcheck: "false" },
-    text(own ? task.payload : examples.sleep),
-  );
+// `task` provides the initial values. Its payload is JSON text.
+export function submit(app, task = {}, title = task.task_type ? "Duplicate task" : "New task") {
+  let hasOwnPayload = Boolean(task.task_type);
+  const payload = jsonField("Payload", hasOwnPayload ? task.payload : stringify(examples.sleep), {
+    name: "payload",
+    rows: 7,
+  });
   const line = h("div"),
-    at = field(clock.utc ? "Time, in UTC" : "Time, in your time zone", { type: "datetime-local", name: "at", step: 1 });
+    at = field(clock.utc ? "Start time (UTC)" : "Start time (local)", { type: "datetime-local", name: "at", step: 1 });
   const form = h(
     "div.submit",
     { on: { input: draw } },
-    field("Type", { name: "type", value: task.task_type ?? "sleep" }, "type"),
-    h("label.field", h("span", "Payload, any JSON"), payload),
+    field("Task type", { name: "type", value: task.task_type ?? "sleep" }, "type"),
+    payload.element,
     h(
-      "div.form",
+      "div.fields",
       field("Queue", { name: "queue", value: task.queue ?? "default" }, "queue"),
       field("Priority", { name: "priority", value: task.priority ?? 5 }, priorities),
       field("Start", { name: "when" }, times),
@@ -40,36 +56,34 @@ export function submit(app, task = {}) {
   );
 
   function body() {
-    const { type, queue, priority, when, at, payload } = Object.fromEntries(
-      [...form.querySelectorAll("[name]")].map((input) => [input.name, input.value.trim()]),
-    );
+    const { type, queue, priority, when, at } = values(form), json = payload.read();
     return {
       task_type: type,
-      ...(payload && payload !== "null" ? { payload: parse(payload) } : {}),
+      ...(json.text === "null" ? {} : { payload: json }),
       ...(queue && queue !== "default" ? { queue } : {}),
       ...(priority === "5" ? {} : { priority: Number(priority) }),
-      ...(when === "at"
-        ? at && { run_at: new Date(at + (clock.utc ? "Z" : "")).toISOString() }
-        : when && { delay: Number(when) }),
+      ...(when === "at" ? at && { run_at: fromInput(at) } : when && { delay: Number(when) }),
       ...(Object.keys(task.metadata ?? {}).length ? { metadata: task.metadata } : {}),
     };
   }
 
   function draw(event) {
     const name = event?.target.name;
-    own ||= name === "payload";
-    if (name === "type" && !own && examples[event.target.value]) payload.value = text(examples[event.target.value]);
-    at.hidden = form.querySelector("[name=when]").value !== "at";
+    hasOwnPayload ||= name === "payload";
+    if (name === "type" && !hasOwnPayload && Object.hasOwn(examples, event.target.value)) {
+      payload.input.value = indent(stringify(examples[event.target.value]));
+    }
+    at.hidden = values(form).when !== "at";
     try {
-      show(line, shell(curl(JSON.stringify(body()))));
+      show(line, shell(curl(stringify(body()))));
     } catch (error) {
-      show(line, h("p.alarm", `This is no JSON: ${error.message}`));
+      show(line, h("p.alarm", error.message));
     }
   }
   draw();
 
   return dialog({
-    title: own ? "Submit a copy" : "Submit a task",
+    title,
     body: form,
     wide: true,
     actions: [{
@@ -77,7 +91,7 @@ export function submit(app, task = {}) {
       kind: "primary",
       run: async () => {
         const { id, node, task_type: type } = await send("POST", "/api/tasks", body());
-        toast([`${type} accepted at ${node}. `, to(["tasks", id], "Show it")]);
+        toast([`Submitted task ${type} to ${node}. `, to(["tasks", id], "View task")]);
       },
     }],
   });

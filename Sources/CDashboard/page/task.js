@@ -4,6 +4,7 @@ import * as act from "./actions.js";
 import {
   button,
   can,
+  capitalize,
   cause,
   copy,
   dim,
@@ -12,12 +13,16 @@ import {
   get,
   h,
   hour,
+  link,
   notice,
   now,
+  number,
+  percent,
   plural,
   problem,
   repeat,
   seconds,
+  shortID,
   show,
   state,
   sum,
@@ -25,17 +30,14 @@ import {
   to,
   value,
 } from "./kit.js";
+import { approvalButtons, awaitsApproval, displayStatus, signalButton, signalName } from "./approvals.js";
 import { submit } from "./submit.js";
 
 const words = {
-  leased: "given to a node",
+  accepted: "submitted",
+  leased: "assigned",
   attempt_failed: "failed",
-  interrupted: "cut off",
-  released: "given back",
-  cancel_requested: "asked to stop",
-  retried: "run again",
-  completed: "done",
-  cancelled: "stopped",
+  cancel_requested: "cancellation requested",
 };
 const ends = ["attempt_failed", "interrupted", "released", "completed", "failed", "cancelled", "expired"];
 
@@ -100,43 +102,46 @@ function timeline(events, told) {
     );
 }
 
-const story = ({ events, cut }) =>
+const eventLog = ({ events, cut }) =>
   h(
     "details",
-    h("summary", plural(events.length, "event"), cut > 0 && `, ${cut} earlier ones are not kept`),
+    h("summary", plural(events.length, "event"), cut > 0 && ` (${number(cut)} older not retained)`),
     events.map((e) =>
       h(
         "div.event",
         h("span.second", { title: exact(e.at) }, hour(e.at), e.at.slice(19, 23)),
-        h("span", words[e.event] ?? e.event, e.priority && ` to priority ${e.priority}`),
-        dim([e.node, e.attempt && `try ${e.attempt}`, e.run > 1 && `run ${e.run}`].filter(Boolean).join(", ")),
+        h("span", capitalize(words[e.event] ?? e.event), e.priority && ` to priority ${e.priority}`),
+        dim([e.node, e.attempt && `attempt ${e.attempt}`, e.run > 1 && `run ${e.run}`].filter(Boolean).join(", ")),
       )
     ),
   );
 
+const taskLink = (id) => to(["tasks", id], shortID(id));
+const searchLink = (text) => text && to("tasks", text, { text });
+
 function about(task) {
-  const others = (ids) => ids.map((id) => [to(["tasks", id], id.slice(-8)), " "]), { callback, schedule } = task;
+  const others = (ids) => ids.map((id) => [taskLink(id), " "]), { callback, schedule } = task;
   return facts(
     Object.entries({
-      Type: to(["types", task.task_type], task.task_type),
-      Workflow: task.workflow && to(["workflows", task.workflow], task.workflow.slice(-8)),
+      "Task type": to(["types", task.task_type], task.task_type),
+      Workflow: task.workflow && to(["workflows", task.workflow], shortID(task.workflow)),
       Queue: to(["queues", task.queue], task.queue),
       Priority: String(task.priority),
-      Owner: task.node ?? "cannot be reached",
-      Created: time(task.created_at),
-      Starts: act.waits(task) && task.run_at && time(task.run_at),
+      "Owner node": task.node ?? "Unreachable",
+      Submitted: time(task.created_at),
+      "Next run": act.waits(task) && task.run_at && time(task.run_at),
       Expires: task.expires_at && time(task.expires_at),
-      Retries: (act.open(task) || task.attempt > 1) &&
+      Retries: (act.open(task) || task.attempt > 1) && task.task_type !== "apus.wait" &&
         `${Math.max(0, task.attempt - 1 - task.interruptions)} of ${task.max_retries}`,
       Timeout: task.timeout !== 300 && seconds(task.timeout),
-      Delivery: task.delivery === "at_most_once" && "at most once",
+      Delivery: task.delivery === "at_most_once" && "At most once",
       Schedule: schedule && to("tasks", schedule, { schedule }),
       "Submitted by": task.submitted_by,
-      "Ordering key": task.ordering_key,
+      "Ordering key": searchLink(task.ordering_key),
       "Fairness key": task.fairness_key,
       "Idempotency key": task.idempotency_key,
       "Depends on": task.depends_on.length > 0 && others(task.depends_on),
-      Callback: callback && [callback.url, " ", callback.task_id && others([callback.task_id])],
+      Webhook: callback && [callback.url, " ", callback.task_id && others([callback.task_id])],
     }).concat(labels(task)),
   );
 }
@@ -144,7 +149,7 @@ function about(task) {
 const labels = (task) =>
   Object.entries(task.metadata).map(([key, text]) => [key, to("tasks", text, { meta: `${key}=${text}` })]);
 
-// The cause first, and the rest of an error's text in a fold.
+// The cause of an error, followed by its collapsible stack trace.
 export function trace(error, open) {
   const { place, version, group, message = "" } = error,
     rest = error.trace ?? (!error.cause && message.includes("\n") && message);
@@ -152,35 +157,91 @@ export function trace(error, open) {
     "div.alarm",
     h("b", cause(error)),
     place && h("p", h("code", place), version && `, ${version}`),
-    rest && h("details", { open }, h("summary", "Traceback"), h("pre", rest)),
-    group && !open && h("p", to("failed", "All with this error", { group })),
+    rest && h("details", { open }, h("summary", "Stack trace"), h("pre", rest)),
+    group && !open && h("p", to("errors", "View all tasks with this error", { group })),
   );
 }
 
-// Of a task that no ledger has any more, the register has a line.
-const remembered = (task) => [
-  notice("Only the register remembers this task: its payload and its result are gone."),
+const archived = (task) => [
+  notice("This task is only in the task archive, which keeps no payloads or results."),
   task.error && trace(task.error),
   facts([
     ["Queue", task.queue],
     ["Workflow", task.workflow],
     ["Worker", task.worker],
-    ["Created", time(task.created_at)],
+    ["Submitted", time(task.created_at)],
     ["Started", time(task.started_at)],
-    ["Ended", time(task.finished_at)],
+    ["Finished", time(task.finished_at)],
     ["Ordering key", task.ordering_key],
     ["Idempotency key", task.idempotency_key],
     ...labels(task),
   ]),
 ];
 
-const sentence = (
-  { error, status },
-  why,
-) => [
-  why && notice(why.detail[0].toUpperCase(), why.detail.slice(1), why.until && [" (", time(why.until), ")"]),
-  error && status !== "completed" && trace(error),
-];
+const limits = {
+  rate_limit: "Rate limit",
+  concurrency: "Concurrency limit",
+  queue_paused: "Paused queue",
+  type_limit: "Concurrency limit",
+  breaker_open: "Open circuit breaker",
+};
+
+// One entry of `blockers` in the response of /why.
+function blocker({ kind, id, name, task_type: type, queue, status, error, run_at: next }) {
+  if (kind === "signal") return h("li", h("p", h("span", "Signal ", h("code", name)), signalButton(name, "small")));
+  if (kind === "limit") {
+    return h(
+      "li",
+      h(
+        "p",
+        h(
+          "span",
+          `${limits[name] ?? name}: `,
+          queue ? to(["queues", queue], queue) : type && to(["types", type], type),
+        ),
+      ),
+    );
+  }
+  if (!id) return h("li.second", "A task that your API token is not allowed to read");
+  const retrying = status === "scheduled" && error;
+  return h(
+    "li",
+    h(
+      "p",
+      h("a", { href: link(["tasks", id]) }, name ?? type ?? "Task", " ", h("code", shortID(id))),
+      status && state(retrying ? "retrying" : status),
+    ),
+    error && h("p.cause", cause(error)),
+    status === "scheduled" && next && h("p.second", h("span", retrying ? "Next retry " : "Starts ", time(next))),
+  );
+}
+
+function explanation(task, why) {
+  // Nodes of release 1.2 report only the IDs of dependencies.
+  const blockers = why.blockers ?? why.waits_for?.slice(0, 10).map((id) => ({ kind: "task", id })) ?? [];
+  const others = blockers.filter(({ id }) => id !== task.id);
+  return [
+    notice(capitalize(why.detail), why.until && [" (", time(why.until), ")"]),
+    others.length > 0 && h("section.blockers", h("h3", "Blocked by"), h("ul", others.map(blocker))),
+  ];
+}
+
+function taskButtons(app, task, why) {
+  const tool = (label, f, kind = "") => button(label, () => f([task]), `needs-submit ${kind}`),
+    waits = act.waits(task),
+    external = task.task_type === "apus.wait";
+  return [
+    awaitsApproval(task) && approvalButtons(task),
+    waits && signalName(task) && signalButton(signalName(task), "primary"),
+    act.again(task) && tool("Retry", act.retry, "primary"),
+    task.status === "scheduled" && tool("Run now", (tasks) => act.change(tasks, { run_at: null }, "Starting")),
+    why?.reason === "queue_paused" && button("Resume queue", () => act.pause(task.queue, false), "primary needs-admin"),
+    waits && !external && tool("Change priority", act.priority),
+    act.open(task) && tool("Cancel", act.cancel),
+    !external && tool("Duplicate", () => submit(app, task)),
+    task.status === "failed" && button("Purge", () => act.purge([task]), "quiet needs-admin"),
+  ];
+}
 
 export function taskPanel(app, id) {
   const title = h("h2"), tools = h("div.tools"), body = h("div.body");
@@ -188,55 +249,45 @@ export function taskPanel(app, id) {
   async function failed(error) {
     const [task] =
       await (past ??= can("past") && [404, 410].includes(error.status)
-        ? get("/api/tasks/ended", { text: id, limit: 1 }).then((found) => found.tasks, () => [])
+        ? get("/api/archive", { text: id, limit: 1 }).then((found) => found.tasks, () => [])
         : null) ?? [];
     if (task) show(title, task.task_type, state(task.status));
     show(tools);
-    show(body, task ? remembered(task) : problem(error));
+    show(body, task ? archived(task) : problem(error));
   }
   repeat(1000, async (ask) => {
     const [task, events] = await Promise.all([ask(["tasks", id]), ask(["tasks", id, "events"])]),
-      { status, progress, payload, result, result_bytes: size, checkpoint } = task;
-    const waits = act.waits(task),
-      why = waits && await ask(["tasks", id, "why"]),
-      tool = (label, f, kind) => button(label, () => f([task]), kind);
-    show(title, task.task_type, state(why?.waiting ?? status));
-    show(
-      tools,
-      act.again(task) && tool("Run again", act.retry, "primary"),
-      status === "scheduled" && tool("Run now", (tasks) => act.change(tasks, { run_at: null }, "starts now")),
-      waits && tool("Priority", act.priority),
-      act.open(task) && tool(waits ? "Cancel" : "Stop", act.cancel),
-      why?.reason === "queue_paused" && button("Resume its queue", () => act.pause(task.queue, false), "primary"),
-      tool("Submit a copy", () => submit(app, task)),
-      status === "failed" && tool("Purge", act.purge, "quiet"),
-    );
+      { status, error, progress, payload, result, result_bytes: size, checkpoint } = task;
+    const why = act.waits(task) && await ask(["tasks", id, "why"]);
+    show(title, task.task_type, state(displayStatus(task, why?.waiting)));
+    show(tools, taskButtons(app, task, why));
     show(
       body,
-      sentence(task, why),
+      why && explanation(task, why),
+      error && status !== "completed" && trace(error),
       progress && act.open(task) &&
         h(
           "label.far",
           h("progress", { value: progress.fraction }),
-          `${Math.round(progress.fraction * 100)} % ${progress.note ?? ""}`,
+          `${percent(progress.fraction)} ${progress.note ?? ""}`,
         ),
-      timeline(events.events, task.error && cause(task.error)),
+      timeline(events.events, error && cause(error)),
       about(task),
-      payload !== null && value("Payload", payload),
+      payload !== "null" && value("Payload", payload),
       size !== null &&
-        (result === null && size > 4
-          ? notice("The result cannot be read: no node that keeps it answers.")
+        (result === "null" && size > 4
+          ? notice("The result is unavailable because no node that stores it is reachable.")
           : value("Result", result, size)),
-      checkpoint !== null && value("Left for the next attempt", checkpoint),
-      story(events),
+      checkpoint !== "null" && value("Checkpoint", checkpoint),
+      eventLog(events),
     );
   }, failed);
 
   return h(
     "aside.card.panel",
-    { "aria-label": "Task" },
+    { "aria-label": "Task details" },
     h("header", title),
-    h("p.id", h("code", id), copy(id, "the id")),
+    h("p.id", h("code", id), copy(id, "task ID")),
     tools,
     body,
   );

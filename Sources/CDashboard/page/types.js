@@ -37,7 +37,7 @@ const slower = (now, usual) => now > 0.02 && usual > 0 && now / usual >= SLOWER 
 const compared = (
   now,
   usual,
-) => [slower(now, usual) > 0 && h("span.badge.warn", `${slower(now, usual).toFixed(1)} × slower`), " ", seconds(now)];
+) => [slower(now, usual) > 0 && h("span.badge.warn", `${slower(now, usual).toFixed(1)}× slower`), " ", seconds(now)];
 const failing = (share) => share >= 0.1 ? h("span.badge.bad", percent(share)) : percent(share);
 
 // Those that ran longer than usual come first, then those that ran longest.
@@ -72,33 +72,33 @@ function types(main, app) {
   const timed = (title, key, short) => col("num", title, (t) => compared(t[key], t.usual?.[key]), short, (t) => t[key]);
   const rows = list(app, {
     page: "types",
-    noun: "type",
+    noun: "task type",
     source: whole(read, { size: 20 }),
-    fields: [["text", "Part of a name"]],
-    empty: () => h("h2", "No task has run in this span"),
+    fields: [["text", "Search task types"]],
+    empty: () => h("h2", "No tasks ran in this time range"),
     columns: [
       col(
         "first",
-        "Type",
+        "Task type",
         (t, query) => to(["types", t.name], label(t.name), { span: query.get("span"), until: query.get("until") }),
         null,
         (t) => t.name,
       ),
-      col("num", "Done", (t) => number(t.completed), "done", (t) => t.completed),
-      col("num", "Attempts that fail", (t) => failing(failures(t)), "fail", failures),
-      timed("Wait, 95 %", "wait_p95", "wait"),
-      timed("Run, 95 %", "run_p95", "run"),
-      col("num", "Usually", (t) => seconds(t.usual?.run_p95), "usually"),
+      col("num", "Completed", (t) => number(t.completed), "Completed", (t) => t.completed),
+      col("num", "Failure rate", (t) => failing(failures(t)), "Failure rate", failures),
+      timed("p95 wait", "wait_p95", "p95 wait"),
+      timed("p95 run time", "run_p95", "p95 run time"),
+      col("num", "Baseline p95", (t) => seconds(t.usual?.run_p95), "Baseline"),
       col(
         "says",
         "Slowest at",
         ({ name, worst_at: at }) => at && to(["types", name], moment(at), around(Date.parse(at))),
-        "slowest at",
+        "Slowest at",
       ),
     ],
   });
-  const update = alone(main, "Types", rows, plots ? plots.bar : "");
-  if (plots) main.append(h("h2", "All types together"), plots.element);
+  const update = alone(main, "Task types", rows, plots ? plots.bar : "");
+  if (plots) main.append(h("h2", "All task types"), plots.element);
   return update;
 }
 
@@ -122,12 +122,12 @@ function deploys({ rows, marks, step }) {
       "section.card",
       head("Deploys"),
       table(
-        ["Version", "Since", "Done", "Attempts that fail", "Usual run, 95 %"],
+        ["Version", "Deployed", "Completed", "Failure rate", "p95 run time"],
         spans.map((
           s,
           i,
         ) => [
-          s.version ? h("b", label(s.version)) : dim("before"),
+          s.version ? h("b", label(s.version)) : dim("Earlier"),
           s.at && moment(s.at),
           number(s.completed),
           failing(failures(s)),
@@ -149,9 +149,9 @@ function type(main, name) {
           "section.card",
           head("Errors"),
           table(
-            ["Error", "Attempts", "Since"],
+            ["Error", "Attempts", "First seen"],
             answer.errors.slice(0, 10).map(
-              (e) => [to("failed", e.cause, { group: e.group }), number(e.count), since(e.first)],
+              (e) => [to("errors", e.cause, { group: e.group }), number(e.count), since(e.first)],
             ),
             "Errors",
           ),
@@ -166,7 +166,7 @@ function type(main, name) {
     );
     const by = [
       ...serving.map(([version, some]) =>
-        to("workers", `${plural(some.length, "worker")}${version && ` with ${version}`}`, { type: name, version })
+        to("workers", `${plural(some.length, "worker")}${version && ` (${version})`}`, { type: name, version })
       ),
       nodes.length > 0 && plural(nodes.length, "node"),
       settings?.endpoint,
@@ -178,34 +178,34 @@ function type(main, name) {
         h("h1", name),
         h(
           "span.chips",
-          [["Waiting", "tasks", "pending,scheduled,blocked"], ["All tasks", "tasks"], ["Errors", "failed"]].map((
+          [["Waiting tasks", "tasks", "pending,scheduled,blocked"], ["All tasks", "tasks"], ["Errors", "errors"]].map((
             [title, page, status],
           ) => away(page, title, { type: name, status })),
         ),
       ),
-      !by.some(Boolean) && notice("Nobody serves this type now."),
+      !by.some(Boolean) && notice("No worker is serving this task type."),
       facts([["Served by", by.some(Boolean) && by.filter(Boolean).map((one) => h("div", one))], [
         "Running",
         number(running),
       ], [
-        "Last minute's attempts",
+        "Attempts in the last minute",
         recent &&
-        `${number(recent.completion_rate * recent.seconds)} done, ${
+        `${number(recent.completion_rate * recent.seconds)} completed, ${
           number(recent.failure_rate * recent.seconds)
         } failed`,
       ], [
-        "Breaker",
-        breakers.length ? `open at ${breakers.map((b) => b.node).join(", ")}` : settings?.breaker && "closed",
+        "Circuit breaker",
+        breakers.length ? `Open on ${breakers.map((b) => b.node).join(", ")}` : settings?.breaker && "Closed",
       ]]),
     );
     const was = { concurrency_per_node: null, breaker: null, ...settings },
       flat = { concurrency_per_node: was.concurrency_per_node, ...was.breaker };
     form(
-      [["concurrency_per_node", "Running at a time, for each owner", "no limit"], [
+      [["concurrency_per_node", "Concurrency limit per owner node", "No limit"], [
         "failures",
-        "Failures in a row that open the breaker",
-        "no breaker",
-      ], ["rest", "Seconds that it rests", "30"]],
+        "Circuit breaker: consecutive failures",
+        "Disabled",
+      ], ["rest", "Circuit breaker: cooldown (seconds)", "30"]],
       flat,
       (changes) => {
         const { concurrency_per_node = null, failures, rest } = { ...flat, ...changes };
@@ -213,7 +213,7 @@ function type(main, name) {
           ["task-types", name],
           { concurrency_per_node, breaker: failures ? { failures, ...rest && { rest } } : null },
           was,
-          "has new limits",
+          `Saved the limits of task type ${name}`,
         );
       },
     )(limits);
@@ -221,13 +221,13 @@ function type(main, name) {
   main.append(
     h("section.card", top),
     ...plots ? [plots.bar, below, plots.element] : [],
-    h("section.card.settings", head("Limits"), limits),
+    h("section.card.needs-admin", head("Limits"), limits),
   );
 }
 
 export default {
   name: "types",
-  title: "Types",
+  title: "Task types",
   key: "y",
   open(main, { path: [name] }, app) {
     const update = name ? type(main, name) : types(main, app);

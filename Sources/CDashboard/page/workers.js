@@ -7,12 +7,12 @@ const ill = (w) => w.state === "silent" || w.stuck > 0 || w.shared_name;
 
 function heard({ state, shared_name: shared, last_heard_age_seconds: silence }) {
   const words = state === "silent"
-    ? silence === null ? "silent" : `silent for ${seconds(Math.round(silence))}`
+    ? silence === null ? "Offline" : `Offline for ${seconds(Math.round(silence))}`
     : shared
-    ? "two have this name"
+    ? "Duplicate name"
     : state === "stopping"
-    ? "finishes"
-    : "is there";
+    ? "Shutting down"
+    : "Online";
   return h("span.state", h(`i.lamp.${shared ? "failed" : lamps[state]}`), words);
 }
 
@@ -50,36 +50,24 @@ export default {
         page: "workers",
         noun: "worker",
         source: whole(read, { words: (w) => [w.name, w.host, w.app, w.task_types] }),
-        fields: [["text", "Part of a name, host, version"], ["type", "Type", "type"]],
+        fields: [["text", "Search by name, host or version"], ["type", "Task type", "type"]],
         chips: () => [
           { title: "all", set: { state: null }, count: known.length },
           ...Object.entries(states).map(([state, fits]) => ({
-            title: state,
+            title: state.replace("silent", "offline"),
             set: { state },
             count: known.filter(fits).length,
           })),
         ],
         empty: () => [
-          h("h2", "No worker has asked for tasks"),
-          h("p", "Nodes run their own types. Programs of yours run the others:"),
+          h("h2", "No workers connected"),
+          h("p", "Nodes run the built-in task types. Start a worker to run your own:"),
           shell("python3 -m apus worker tasks"),
         ],
         columns: [
-          col(
-            "first",
-            "Worker",
-            (w) => h("b", { title: w.pid && `process ${w.pid}` }, label(w.name)),
-            null,
-            (w) => w.name,
-          ),
-          col("", "State", heard),
-          col(
-            "less",
-            "Host",
-            (w) => w.host && to("workers", label(w.host), { host: w.host }),
-            null,
-            (w) => w.host,
-          ),
+          col("first", "Worker", (w) => h("b", { title: w.pid && `PID ${w.pid}` }, label(w.name)), null, (w) => w.name),
+          col("", "Status", heard),
+          col("less", "Host", (w) => w.host && to("workers", label(w.host), { host: w.host }), null, (w) => w.host),
           col(
             "",
             "Version",
@@ -90,15 +78,15 @@ export default {
             null,
             (w) => w.app,
           ),
-          col("says", "Types", (w) => w.task_types.map((type, i) => [i > 0 && ", ", to(["types", type], type)])),
+          col("says", "Task types", (w) => w.task_types.map((type, i) => [i > 0 && ", ", to(["types", type], type)])),
           col(
             "num",
-            "Slots",
+            "Busy slots",
             (w) => [`${w.busy} of ${w.slots ?? "–"} `, w.stuck > 0 && h("span.badge.bad", `${w.stuck} stuck`)],
-            "runs",
+            "Busy slots",
             (w) => w.busy,
           ),
-          col("says", "Runs", runs),
+          col("says", "Running tasks", runs),
         ],
       }),
     );

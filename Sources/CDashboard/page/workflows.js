@@ -4,10 +4,14 @@ import {
   alone,
   button,
   can,
+  cause,
   col,
+  dialog,
   dim,
+  get,
   h,
   iso,
+  jsonField,
   label,
   lasted,
   link,
@@ -16,28 +20,32 @@ import {
   now,
   number,
   paged,
+  plural,
   problem,
   repeat,
   send,
   shell,
+  shortID,
   show,
   state,
   sum,
   sure,
   time,
   to,
+  toast,
   whole,
   word,
 } from "./kit.js";
+import { approvalButtons, awaitsApproval } from "./approvals.js";
 import { boxed, counts, graph, parts, undoes } from "./graph.js";
 import { track } from "./task.js";
-import { after, again, created, fits, keys, ofTasks, says, standing, tools } from "./tasks.js";
+import { again, fits, keys, ofTasks, says, standing, submitted, tools } from "./tasks.js";
 
 const told = (status) =>
   state(
     { running: "processing", compensating: "processing", calling_back: "processing", failing: "failed" }[status] ??
       status,
-    word(status).replace("_", " "),
+    { calling_back: "running callbacks", failing: "stopping" }[status] ?? word(status),
   );
 const shares = (steps) =>
   h(
@@ -52,26 +60,30 @@ const chips = (...states) => () =>
     set: { status },
   }));
 
-// Messages of topics are workflows, too, and have a list of their own.
+// Topic messages are workflows as well, but have their own list.
 export function flowList(app, messages) {
   const filter = (query) =>
     can("workflows") &&
-    { messages: String(messages), status: query.get("status"), text: query.get("text"), created_after: after(query) };
+    { messages: String(messages), status: query.get("status"), text: query.get("text"), ...submitted(query) };
+  const statuses = [
+    "running",
+    ...can("paused_workflows") && !messages ? ["paused"] : [],
+    "failed",
+    "completed",
+    "cancelled",
+  ];
   return list(app, {
     page: messages ? "messages" : "workflows",
     noun: messages ? "message" : "workflow",
     id: (flow) => flow.id,
     source: paged("workflows", (ask, query, more) => ask("/api/workflows", { ...filter(query), ...more }), {}),
     ...can("workflows") &&
-      {
-        fields: [["text", "Part of a name or id"], created],
-        chips: chips("running", "failed", "completed", "cancelled"),
-      },
+      { fields: [["text", "Search by name, ID or error"]], timed: () => "Submitted", chips: chips(...statuses) },
     empty: () =>
-      messages ? h("h2", "No message yet") : [
-        h("h2", "No workflow yet"),
-        h("p", "Tasks that wait for each other are submitted as a graph:"),
-        shell("./cluster workflow submit order.json"),
+      messages ? h("h2", "No messages yet") : [
+        h("h2", "No workflows yet"),
+        h("p", "A workflow is a graph of tasks that depend on each other:"),
+        shell("apus workflows submit order.json"),
       ],
     columns: [
       col(
@@ -79,18 +91,84 @@ export function flowList(app, messages) {
         messages ? "Message" : "Workflow",
         (flow) => to(["workflows", flow.id], label(flow.name ?? flow.id)),
       ),
-      col("", "State", (flow) => flow.gone ? dim("has changed") : told(flow.status)),
+      col("", "Status", (flow) => flow.gone ? dim("Changed") : told(flow.status)),
       col(
         "",
-        "Steps",
+        "Completed steps",
         ({ steps }) => steps && [shares(steps), ` ${number(steps.completed)} of ${number(steps.total)}`],
       ),
-      col("wide", "Created", (flow) => time(flow.created_at)),
-      col("num wide", "Took", (flow) => lasted(flow.created_at, flow.finished_at)),
-      col("says", "Held up by", held),
+      col("wide", "Submitted", (flow) => time(flow.created_at)),
+      col("num wide", "Duration", (flow) => lasted(flow.created_at, flow.finished_at)),
+      col("says", "Current or failed step", held),
     ],
   });
 }
+
+// Each editor costs a request, and a dialog with more of them would be unusable.
+const MAX_EDITED_STEPS = 20;
+
+async function payloadEditor({ id, ref, error }) {
+  // A step that cannot be read can still be retried with its old payload.
+  const task = await get(["tasks", id]).catch(() => null),
+    editor = task && jsonField(`Payload of ${ref}`, task.payload);
+  return {
+    element: h(
+      "section.stack",
+      h("h3", ref),
+      error && h("p.alarm", cause(error)),
+      editor?.element ?? dim("The payload could not be loaded, and stays unchanged."),
+    ),
+    changes: () => editor && editor.read().text !== task.payload ? [[ref, { payload: editor.read() }]] : [],
+  };
+}
+
+async function retryWorkflow(id) {
+  const failed = (await get(["workflows", id])).tasks.filter((task) =>
+    task.role === "step" && task.status === "failed"
+  );
+  const editors = await Promise.all(failed.slice(0, MAX_EDITED_STEPS).map(payloadEditor)),
+    others = failed.length - editors.length;
+  async function run() {
+    await send("POST", ["workflows", id, "retry"], {
+      tasks: Object.fromEntries(editors.flatMap((editor) => editor.changes())),
+    });
+    toast("Retrying the workflow");
+  }
+  dialog({
+    title: "Retry this workflow?",
+    wide: true,
+    actions: [{ label: "Retry workflow", kind: "primary", run }],
+    body: [
+      h(
+        "p",
+        "Steps that did not complete or were compensated will run again.",
+        editors.length > 0 && " You can correct the payload of a failed step first.",
+      ),
+      editors.map((editor) => editor.element),
+      others > 0 && dim(`${plural(others, "more failed step")} will be retried unchanged.`),
+    ],
+  });
+}
+
+const cancelWorkflow = (id) =>
+  sure(
+    "Cancel this workflow?",
+    "Waiting steps are cancelled, and running steps are allowed to finish. Completed steps that define a compensation are rolled back.",
+    "Cancel workflow",
+    async () => {
+      await send("DELETE", ["workflows", id]);
+      toast("Cancelling the workflow");
+    },
+  );
+
+const workflowButtons = (id, status) =>
+  h(
+    "span.tools.needs-submit",
+    ["paused", "failed", "cancelled"].includes(status) && button("Retry", () => retryWorkflow(id), "primary"),
+    ["running", "paused"].includes(status) && button("Cancel", () => {
+      cancelWorkflow(id);
+    }),
+  );
 
 function flow(main, id, app) {
   const head = h("div.body"), picture = h("div.picture"), page = ["workflows", id], begin = made(id), names = new Map();
@@ -114,11 +192,11 @@ function flow(main, id, app) {
     noun: "step",
     keys,
     tools,
-    empty: () => h("h2", "Its steps are not kept any more"),
+    empty: () => h("h2", "The steps of this workflow are no longer retained"),
     ...can("workflows")
       ? {
         source: paged("tasks", read, { again: again(), fits }),
-        fields: [["text", "Part of an id, error, metadata"]],
+        fields: [["text", "Search ID, error, metadata"]],
         chips: chips("pending,scheduled,blocked", "processing", "failed", "completed"),
       }
       : { source: whole(async (ask) => (await ask(page)).tasks, { words: null }) },
@@ -131,25 +209,19 @@ function flow(main, id, app) {
           task,
           query,
         ) => [
-          to([...page, task.id], label(names.get(task.id) ?? task.id.slice(-8)), query),
+          to([...page, task.id], label(names.get(task.id) ?? shortID(task.id)), query),
           h("span.remark", label(task.task_type)),
         ],
       ),
-      col("less ran-at", "When it ran", ({ status, started_at: from, finished_at: to }) => {
+      col("less ran-at", "Timeline", ({ status, started_at: from, finished_at: to }) => {
         const percent = 100 / Math.max(1, ...steps.view.state.items?.map((task) => at(task.finished_at)) ?? []);
         return from && (to || status === "processing") &&
           h(`div.${status}`, track(at(from) * percent, (at(to) - at(from)) * percent));
       }),
       says,
+      col("acts needs-submit", "", (task) => !task.gone && awaitsApproval(task) && approvalButtons(task, "small")),
     ],
   });
-  const cancel = () =>
-    sure(
-      "Cancel this workflow?",
-      "What runs goes on. What has completed is undone, if it says how.",
-      "Cancel it",
-      () => send("DELETE", page),
-    );
   const open = ({ steps, tasks, task_type: type }) =>
     steps.total > 1 ? link(page, { type, status: steps.failed > 0 && "failed" }) : link([...page, tasks[0].id]);
   const renew = repeat(1000, async (ask) => {
@@ -161,11 +233,11 @@ function flow(main, id, app) {
         "header.about",
         h("h1", name ?? id),
         told(status),
-        dim(time(begin), `, ${counts(steps)}`),
-        status === "running" && h("span.tools", button("Cancel", cancel)),
+        dim("Submitted ", time(begin), `. Steps: ${counts(steps)}`),
+        workflowButtons(id, status),
       ),
       shares(steps),
-      doc.held_by && h(steps.failed ? "p.alarm" : "p", steps.failed ? "" : "Held up by ", held(doc)),
+      doc.held_by && h(steps.failed ? "p.alarm" : "p", "Step ", held(doc)),
     );
     show(picture, graph(boxes, open, marked));
     // Only the whole workflow has the names of all steps: it is asked for when there are new ones.
