@@ -110,7 +110,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case errors = 79
     /// Any node to all: counts the tasks of a bulk retry by status.
     case retried = 80
-    /// Any node asks an owner for the ordering keys whose first task has blocked the others for a long time.
+    /// Any node to an owner: lists the ordering keys whose first task has blocked the others for a long time.
     case stalledKeys = 87
 
     // Messages without a response.
