@@ -142,6 +142,11 @@ import Testing
         }
     }
 
+    @Test func originIsAddedToAnExistingVaryHeader() {
+        let asset = Response(status: .ok, headers: [.vary: "Accept-Encoding"], body: [])
+        #expect(asset.readable(by: "http://127.0.0.1:8001").headers[.vary] == "Accept-Encoding, Origin")
+    }
+
     @Test func aRefusalNamesHostAndTheSetting() async throws {
         let foreign = try #require(await Self.problem(.post, origin: "http://queue.example:81")).detail
         #expect(

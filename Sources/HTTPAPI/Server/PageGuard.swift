@@ -126,7 +126,8 @@ extension Response {
     func readable(by origin: String) -> Response {
         var response = self
         response.headers[.accessControlAllowOrigin] = origin
-        response.headers[.vary] = "Origin"
+        // Dashboard assets already vary by Accept-Encoding.
+        response.headers[.vary] = response.headers[.vary].map { $0 + ", Origin" } ?? "Origin"
         response.headers[.exposeHeaders] = "Location, Retry-After, Server-Timing"
         return response
     }
