@@ -236,7 +236,7 @@ private func expected(_ change: (inout TaskSpec) -> Void) -> TaskSpec {
         (#"{"name":""}"#, "/name", #"must be 1 to 63 bytes long, without control characters, got """#),
         (#"{"type":"a\tb"}"#, "/type", "must be 1 to 63 bytes long, without control characters, got \"a\tb\""),
         (#"{"task_type":1}"#, "/task_type", "must be a string, got a number"),
-        ("[]", "", #"must be an object with a "task_type", got an array"#),
+        ("[]", "", #"must be an object with "task_type", got an array"#),
     ])
     func theTypeIsRequired(body: String, pointer: String, detail: String) throws {
         #expect(try parse(body).errors == [.init(pointer: pointer, detail: detail)])
