@@ -228,7 +228,7 @@ def test_bad_files_change_nothing_and_are_told(serve, authority, tmp_path):
         (chain, old.key.read_text(), "the private key does not match"),
         (ended.certificate.read_text(), ended.key.read_text(), "the new certificate expired at"),
         (early.certificate.read_text(), early.key.read_text(), "the new certificate is not valid until"),
-        (chain + "#" * (65_537 - len(chain)), key, "at most 65536 bytes"),
+        (chain + "#" * (65_537 - len(chain)), key, "the size limit is 65536 bytes"),
         (chain, None, "does not exist"),
     ]:
         (tmp_path / "live/certificate").write_text(certificate_text)
