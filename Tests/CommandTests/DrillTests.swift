@@ -132,7 +132,7 @@ struct DrillTests {
             DrillReport(record).lines(terminal: .plain).prefix(4) == [
                 "PASSED: 3 of 3 tasks completed, 0 lost, 0 with conflicting results",
                 "Failover time: p50 0.14s, max 0.14s (measured for 1 of 1 kill)",
-                "Including the wait behind older tasks: p50 16.00s, max 16.00s", "",
+                "Failover time including queue wait: p50 16.00s, max 16.00s", "",
             ])
     }
 

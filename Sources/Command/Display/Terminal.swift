@@ -66,6 +66,13 @@ actor Progress {
         isOpen = true
     }
 
+    /// Erases the progress line, and prints `text` in its place if there is any.
+    func clear(printing text: String? = nil) {
+        if isOpen { say(inPlace: "") }
+        (isOpen, last) = (false, "")
+        if let text { say(paragraph: text) }
+    }
+
     /// Leaves what was shown last and begins a new line.
     func end() {
         if isOpen { say("") }

@@ -124,7 +124,7 @@ struct DrillReport: Sendable {
             times.last.map { "p50 \(shown(times[times.count / 2], digits: 2)), max \(shown($0, digits: 2))" }
         }
         guard let failover = summary(recoveries) else { return ["Failover time: not measured"] }
-        let backlog = summary(backlogs).map { "Including the wait behind older tasks: \($0)" }
+        let backlog = summary(backlogs).map { "Failover time including queue wait: \($0)" }
         return ["Failover time: \(failover) (measured for \(recoveries.count) of \(counted(kills, "kill")))"]
             + [backlog].compactMap(\.self)
     }

@@ -55,6 +55,6 @@ func requireFree(_ port: UInt16, for node: String) throws {
     if Ports.isFree(port) { return }
     let holder = Ports.holder(of: port) ?? "another process"
     throw CommandFailure(
-        "port \(port) for \(node) is in use by \(holder); stop that process, or choose other ports with "
-            + "`apus up --ports auto` or `apus up --ports 8100`")
+        "port \(port) for \(node) is in use by \(holder); stop that process, or use free ports with "
+            + "`apus up --ports auto`")
 }

@@ -56,7 +56,7 @@ struct Down: AsyncParsableCommand {
             }
             return false
         }
-        await progress.end()
+        await progress.clear()
         for var node in alive {
             guard let process = node.process else { continue }
             if process.isAlive {

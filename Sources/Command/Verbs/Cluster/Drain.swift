@@ -57,7 +57,7 @@ struct Drain: AsyncParsableCommand {
             if !change.json { await progress.show("Waiting for \(name): \(remaining)") }
             try await Task.sleep(for: .milliseconds(200))
         }
-        await progress.end()
+        await progress.clear()
     }
 
     /// Describes the work that the node still has, or returns nil if it is drained.

@@ -52,15 +52,14 @@ struct Drill: AsyncParsableCommand {
         let drill = DrillRun(
             DrillRun.Settings(seed: seed, interval: interval), home: home, nodes: state.nodes, slots: slots
         ) { [json = output.json] line in
-            await progress.end()
-            if json { sayToStandardError(line) } else { say(paragraph: line) }
+            if json { sayToStandardError(line) } else { await progress.clear(printing: line) }
         }
         try await work(drill, length, progress)
         try await drill.mend()
         // Dropped: no error comes here.
         try await LocalNodes(home: home).awaitReady(try home.require().nodes, within: Self.readyLimit) { _ in }
         let report = try await drill.finish(patience: Self.patience)
-        await progress.end()
+        await progress.clear()
         if output.json {
             try say(encoding: DrillDocument(report, seed: seed))
         } else {

@@ -51,7 +51,7 @@ struct KeyVerb: AsyncParsableCommand {
             }
             let lines =
                 [KeyVerb.standing(document), ""] + table.lines(width: nil, terminal: .output) + [
-                    "", asCalled(document.advice),
+                    "", KeyVerb.advice(document),
                 ]
             options.say(answer, lines: lines)
         }
@@ -78,7 +78,13 @@ struct KeyVerb: AsyncParsableCommand {
         let (document, answer) = try await options.cluster.client().ask(
             .post, "/api/cluster/key/" + verb, limit: .seconds(30), as: KeyDocument.self)
         // The advice says so if the HTTP API is still open.
-        options.say(answer, lines: [standing(document)] + (document.required ? [asCalled(document.advice)] : []))
+        options.say(answer, lines: [standing(document)] + (document.required ? [KeyVerb.advice(document)] : []))
+    }
+
+    /// The server's advice as a sentence.
+    private static func advice(_ document: KeyDocument) -> String {
+        let text = asCalled(document.advice)
+        return text.prefix(1).uppercased() + String(text.dropFirst()) + "."
     }
 
     private static func standing(_ document: KeyDocument) -> String {

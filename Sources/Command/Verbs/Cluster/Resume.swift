@@ -12,7 +12,7 @@ struct Resume: AsyncParsableCommand {
 
     func run() async throws {
         let (node, since) = try await LocalFaults(home: ClusterFolder()).resume(index.number)
-        let pause = since.map { " after " + age(Date.now.timeIntervalSince($0)) } ?? ""
+        let pause = since.map { " after " + span(Date.now.timeIntervalSince($0)) } ?? ""
         try output.report(node, "Resumed \(node.name) (PID \(node.process?.pid ?? 0))\(pause).")
     }
 }

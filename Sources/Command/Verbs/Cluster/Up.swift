@@ -69,7 +69,7 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
 
     @OptionGroup var output: LocalOutput
 
-    @OptionGroup(title: "Aliases") var aliases: UpAliasOptions
+    @OptionGroup var aliases: UpAliasOptions
 
     /// How many nodes one machine is asked to run.
     private static var countRange: ClosedRange<Int> { 1...64 }
@@ -214,7 +214,7 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         try await nodes.awaitReady(fresh, within: Self.readyLimit) { [json = output.json] ready in
             if !json { await progress.show("Starting nodes: \(ready) of \(fresh.count) ready") }
         }
-        await progress.end()
+        await progress.clear()
         let names = fresh.map { "\($0.name) \($0.url)" }.joined(separator: ", ")
         output.say("\(counted(fresh.count, "node")) ready after \(shown(ContinuousClock.now - begin)): \(names)")
     }
