@@ -120,9 +120,9 @@ struct ClusterFolderTests {
         node.process = try JSONDecoder().decode(ProcessIdentity.self, from: Data(gone.utf8))
         #expect(node.condition == .ended)
         node.lastAction = ClusterState.Action(kind: .killed, at: now - 3)
-        #expect(node.condition.text(at: now) == "killed 3 s ago")
+        #expect(node.condition.text(at: now) == "killed 3s ago")
         node.lastAction = ClusterState.Action(kind: .stopped, at: now - 300)
-        #expect(node.condition.text(at: now) == "stopped 5 min ago")
+        #expect(node.condition.text(at: now) == "stopped 5m ago")
         node.lastAction = ClusterState.Action(kind: .paused, at: now)
         #expect(node.condition == .ended, "it ended while it was paused")
     }

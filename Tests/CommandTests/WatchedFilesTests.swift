@@ -22,7 +22,7 @@ import Testing
         #expect(try files.read().map(\.count) == [65_536])
         try put(String(repeating: "x", count: 65_537), at: files.paths[0])
         let error = #expect(throws: WatchedFiles.Unreadable.self) { try files.read() }
-        #expect(error?.description.contains("at most 65536 bytes") == true)
+        #expect(error?.description.contains("limit is 65536 bytes") == true)
         withExtendedLifetime(folder) {}
     }
 
