@@ -130,7 +130,7 @@ package final class NodeCore: Sendable {
         guard breakdown == nil else { return }
         await beforeFarewell()
         await actors.membership.leave()
-        context.logger.info("left")
+        context.logger.info("left the cluster")
     }
 
     /// Stops the actors, makes the journal durable, and closes the links. The loop has to run until this returns.

@@ -42,7 +42,7 @@ import Testing
     }
 
     @Test func onlyTheOldestStalledKeysAreListed() throws {
-        let cluster = try APICluster()
+        let cluster = try APICluster(nodes: 2)
         for key in 0..<Limits.stalledKeys + 2 {
             try cluster.submit(#""ordering_key": "k\#(key)", "delay": 3600"#)
             try cluster.submit(#""ordering_key": "k\#(key)""#)
@@ -58,7 +58,7 @@ import Testing
     }
 
     @Test func aTypeWithoutAWorkerIsOneAlert() throws {
-        let cluster = try APICluster()
+        let cluster = try APICluster(nodes: 2)
         _ = try cluster.call { await $0.declare(["invoice"]) }
         try cluster.post("/api/tasks", #"{"task_type": "invoice"}"#)
         cluster.world.run(for: .seconds(320))
@@ -68,13 +68,13 @@ import Testing
     }
 
     @Test func anOpenBreakerIsOneAlert() throws {
-        let cluster = try APICluster()
+        let cluster = try APICluster(nodes: 2)
         _ = try cluster.openBreaker()
         #expect(try alerts(of: cluster) == ["breaker_open"])
     }
 
     @Test func stuckHandlersAndSharedNamesAreOneAlertEach() throws {
-        let cluster = try APICluster()
+        let cluster = try APICluster(nodes: 2)
         for process: UInt32 in [1, 2, 1] {
             var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
             request.card = WorkerCard(process: process, slots: 4, stuck: 2)

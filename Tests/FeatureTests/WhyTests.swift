@@ -92,8 +92,11 @@ import Testing
 
     @Test(arguments: [
         ("/api/queues/default", #"{"concurrency": 1}"#, "concurrency", "1", "concurrency limit of 1 task."),
-        ("/api/queues/default", #"{"rate": 0.01}"#, "rate_limit", "0.01", "rate limited to 0.01 tasks per second."),
-        ("/api/task-types/work", #"{"concurrency": 1}"#, "type_limit", "1", "concurrency limit of 1 task on"),
+        (
+            "/api/queues/default", #"{"rate_limit": 0.01}"#, "rate_limit", "0.01",
+            "rate limited to 0.01 tasks per second."
+        ),
+        ("/api/task-types/work", #"{"concurrency_per_node": 1}"#, "type_limit", "1", "concurrency limit of 1 task on"),
     ])
     func aLimitIsNamedWithItsValue(path: String, change: String, name: String, value: String, phrase: String) throws {
         let response = try cluster.request("PATCH", path, change)
@@ -110,7 +113,7 @@ import Testing
     }
 
     @Test func aPauseIsNamed() throws {
-        try cluster.post("/api/queues/mail/pause")
+        _ = try cluster.request("PATCH", "/api/queues/mail", #"{"paused": true}"#)
         let why = try self.why(try cluster.submit(#""queue": "mail""#))
         #expect(why["blockers"] == #"[{"kind":"limit","name":"queue_paused","queue":"mail"}]"#)
     }
@@ -126,7 +129,7 @@ import Testing
         let behind = try cluster.submit(#""queue": "mail", "ordering_key": "shop-7""#)
         let dependent = try cluster.submit(#""queue": "mail", "depends_on": ["\#(head)", "\#(behind)"]"#)
         let created = try cluster.request(
-            "POST", "/api/tokens", #"{"name": "mailer", "scopes": ["read"], "queues": ["mail"]}"#)
+            "POST", "/api/tokens/mailer", #"{"scopes": ["read"], "queues": ["mail"]}"#)
         let token = try #require(created["token"], "\(created.text)")
 
         let order = try cluster.request("GET", "/api/tasks/\(behind)/why", token: token)

@@ -20,7 +20,7 @@ import Testing
         #expect(log.lines.withLock { $0 } == ["error 0, 0 unlogged", "another place, 0 unlogged"])
         #expect(errors.counts.filter { $0.1 > 0 }.map(\.0) == ["registry", "result_file"])
         #expect(errors.counts.first { $0.0 == "result_file" }?.1 == 60)
-        #expect(errors.complaints(at: .zero + .seconds(60)) == ["error 59: it stays"])
+        #expect(errors.complaints(at: .zero + .seconds(60)) == ["error 59; it stays"])
         note("error 60", 60)
         #expect(log.lines.withLock { $0.last } == "error 60, 59 unlogged")
         #expect(errors.complaints(at: .zero + .seconds(120)) == [])

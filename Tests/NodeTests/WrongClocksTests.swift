@@ -9,9 +9,9 @@ import Testing
     /// How many seconds the clocks of others are ahead of that of "m", and what it says.
     @Test(
         arguments: [
-            ([("a", 0)], nil), ([("a", 600)], nil), ([("z", 600)], "the clocks of m and z differ by 600 s"),
-            ([("a", -600), ("z", -600)], "the clock of m is 600 s ahead of those of most others"),
-            ([("a", 30), ("b", 31), ("z", 0)], "the clock of m is 31 s behind those of most others"),
+            ([("a", 0)], nil), ([("a", 600)], nil), ([("z", 600)], "the clocks of m and z differ by 600s"),
+            ([("a", -600), ("z", -600)], "the clock of m is 600s ahead of most other nodes"),
+            ([("a", 30), ("b", 31), ("z", 0)], "the clock of m is 31s behind most other nodes"),
             ([("a", 0), ("z", 600)], nil), ([("a", 1), ("z", 1)], nil),
         ] as [([(String, Int64)], String?)])
     func who_is_wrong_says_so(others: [(String, Int64)], sentence: String?) throws {
@@ -23,7 +23,7 @@ import Testing
             clocks.heard(theirs, from: try Self.name(name), mine: mine, after: .zero, voters: voters)
         }
         let complaint = clocks.complaint(of: try Self.name("m"))
-        #expect(complaint?.prefix { $0 != ":" } == sentence.map { $0[...] })
+        #expect(complaint?.prefix { $0 != "," } == sentence.map { $0[...] })
     }
 
     @Test func the_way_here_is_no_difference() throws {

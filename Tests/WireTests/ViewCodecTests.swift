@@ -171,7 +171,9 @@ import Testing
         view.shards[9] = LedgerID(3)
         var writer = ByteWriter()
         writer.view(view)
-        #expect(throws: WireError.invalid("malformed view: a key shard belongs to an unlisted ledger")) {
+        #expect(
+            throws: WireError.invalid("view (invalid cluster configuration: a key shard belongs to an unlisted ledger)")
+        ) {
             var reader = ByteReader(writer.bytes)
             _ = try reader.view()
         }

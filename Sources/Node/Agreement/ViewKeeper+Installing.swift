@@ -24,7 +24,7 @@ extension ViewKeeper {
                 "voters": "\(view.voters.map(\.name))",
             ])
         node.logger.debug(
-            "ledgers",
+            "ledger assignments",
             metadata: [
                 "view": "\(view.number)",
                 "ledgers": "\(view.ledgers.map { "\($0.id)/\($0.term) \($0.primary.name) \($0.backups.map(\.name))" })",

@@ -119,7 +119,7 @@ extension ByteReader {
         do throws(ViewError) {
             try view.validate()
         } catch {
-            throw .invalid(error.description)
+            throw .invalid("view (\(error.description))")
         }
         return view
     }
