@@ -51,8 +51,8 @@ extension ProcessTests {
             #expect(both.map(\.slots) == [4, 8] && both.map(\.stuck) == [0, 2])
             #expect(both[1].host == "web-3" && both[1].app == "shop 41" && both[1].library == "python 1.2")
             #expect(both[0].taskTypes == ["resize"] && both[0].host == nil)
-            let warnings = try await nodes[2].cluster().warnings
-            #expect(warnings.contains { $0.contains("2 of 8 slots of web-3-7f3a (web-3)") }, "\(warnings)")
+            try await cluster.awaitAlert(at: nodes[2], saying: "worker web-3-7f3a has 2 stuck handlers")
+            #expect(try await nodes[2].cluster().warnings == [])
 
             new.signal(SIGKILL)
             let killed = ContinuousClock.now
@@ -104,7 +104,8 @@ extension ProcessTests {
                 #expect(try await nodes[2].task(id).timeout == 7)
                 let why = try await nodes[2].send(.get, "/api/tasks/\(id)/why")
                 #expect(
-                    String(decoding: why.body, as: UTF8.self).contains("no worker has served it yet"),
+                    String(decoding: why.body, as: UTF8.self).contains(
+                        #"No worker has served type \"resize\" since it was declared"#),
                     "\(String(decoding: why.body, as: UTF8.self))")
             }
         }

@@ -13,10 +13,11 @@ extension ProcessTests {
             try await LocalCluster.run(.init(ofAll: ["--queues", "default"])) { cluster in
                 let mail = #"{"task_type": "sleep", "payload": {"milliseconds": 1}, "queue": "mail"}"#
                 let ids = try await cluster.nodes[0].submit(Array(repeating: mail, count: 30))
-                try await cluster.awaitStatus(
-                    at: cluster.nodes[1], saying: "tasks of the queue \"mail\" wait at node-1", "--queues")
+                try await cluster.awaitAlert(at: cluster.nodes[1], saying: "queue mail", "30 tasks waiting")
                 let why = try await cluster.nodes[1].send(.get, "/api/tasks/\(ids[0])/why").body
-                #expect(String(decoding: why, as: UTF8.self).contains("no living node takes its queue"))
+                #expect(
+                    String(decoding: why, as: UTF8.self).contains(
+                        #"No live node serves queue \"mail\". Add it to a node's --queues."#))
 
                 #expect(try await cluster.nodes[2].terminate(within: .seconds(30)) == 0)
                 let mailer = cluster.nodes[2].with(["--queues", "mail"])

@@ -82,8 +82,9 @@ extension ProcessTests {
                 try await client.submit(contentsOf: ["a", "b", "c"].map(Load.init))
             }
             #expect(error?.accepted == [0: "1", 1: "2"])
-            #expect(error?.refused.mapValues { "\($0)" } == [2: "refused (422): no"])
-            #expect(error?.description.hasPrefix("1 of 3 tasks were not accepted; the first one is number 2") == true)
+            #expect(error?.refused.mapValues { "\($0)" } == [2: "request rejected (HTTP 422): no"])
+            #expect(
+                error?.description.hasPrefix("1 of 3 tasks were not accepted; the first error is at index 2") == true)
         }
 
         /// Gives one answer after the other.

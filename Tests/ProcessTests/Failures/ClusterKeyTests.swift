@@ -83,7 +83,7 @@ extension ProcessTests {
                     try await give([keys[0], keys[1]], to: nodes[0], in: cluster)
                     try await cluster.await("it is told who lacks the new key") {
                         try await verb(["status"], at: nodes[1]).output.contains(
-                            "\(keys[1].id) is not at node-2, node-3")
+                            "\(keys[1].id) is missing on node-2, node-3")
                     }
                     for node in nodes.dropFirst() { try await give([keys[0], keys[1]], to: node, in: cluster) }
                     for node in nodes { try await give([keys[1]], to: node, in: cluster) }
@@ -91,7 +91,9 @@ extension ProcessTests {
                     // In one step, as an orchestrator would: the old key serves until all have the new one.
                     try await give([keys[2]], to: nodes[0], in: cluster)
                     try await cluster.await("it is told who needs the old key") {
-                        try await nodes[1].cluster().warnings.contains { $0.contains("keeps the removed cluster key") }
+                        try await nodes[1].cluster().warnings.contains {
+                            $0.contains("still accepts the removed cluster key")
+                        }
                     }
                     for node in nodes.dropFirst() { try await give([keys[2]], to: node, in: cluster) }
                     try await cluster.await("only the last key is left") {
@@ -126,13 +128,14 @@ extension ProcessTests {
                     // It is closed before its hello is answered.
                 }
                 try await cluster.await("the link is told of") {
-                    try log(of: first).contains("connects without a cluster key")
+                    try log(of: first).contains("connected without a cluster key")
                 }
 
                 #expect(try await last.terminate(within: .seconds(30)) == 0)
                 let forgotten = try await last.with(["--cluster-key", ""]).startInVain()
                 #expect(
-                    forgotten.code == 78 && forgotten.output.contains("only nodes with the cluster key"), "\(forgotten)"
+                    forgotten.code == 78 && forgotten.output.contains("the cluster requires a cluster key"),
+                    "\(forgotten)"
                 )
 
                 let lacking = try last.elsewhere().with(["--name", "node-4", "--cluster-key", ""])
@@ -160,7 +163,9 @@ extension ProcessTests {
                 for node in nodes { try node.start() }
                 try await cluster.awaitHealthy(nodes)
 
-                for (text, problem) in [(String(key.line.prefix(30)), "damaged key in line 1"), ("", "has no key")] {
+                for (text, problem) in [
+                    (String(key.line.prefix(30)), "mistyped key on line 1"), ("", "contains no key"),
+                ] {
                     try write(text, for: nodes[0])
                     try nodes[0].signal(SIGHUP)
                     try await cluster.await("the file is told of") {
@@ -187,7 +192,7 @@ extension ProcessTests {
             let submit = ["submit", "echo", "7", "--wait", "--node", state.nodes[1].url]
             #expect(try await Binary.run(submit, home: home.path).code == 0)
             let other = try await Binary.run(submit, home: supervisor.folder + "/other")
-            #expect(other.code != 0 && other.output.contains("wants a token"), "\(other.output)")
+            #expect(other.code != 0 && other.output.contains("requires an API token"), "\(other.output)")
             let port = try #require(state.redis).port
             let isRefused = try await eventually(within: .seconds(30), every: .milliseconds(20)) {
                 askRedis(port, "KEYS *")?.hasPrefix("-NOAUTH") == true
@@ -207,10 +212,13 @@ extension ProcessTests {
             try await LocalCluster.run(.init(nodes: 2, hasNetwork: true, ofTheFirst: ["--open", "yes"])) { cluster in
                 let (trusting, other) = (cluster.nodes[0], cluster.nodes[1])
                 try await cluster.await("nothing is wrong") { try await other.cluster().isHealthy }
-                #expect(try await other.cluster().notices?.first?.hasPrefix("open to everybody who reaches") == true)
+                #expect(
+                    try await other.cluster().notices?.first?.contains("is unauthenticated, so anyone who can reach it")
+                        == true)
                 #expect(try await trusting.cluster().notices == [])
                 #expect(
-                    try log(of: other).contains("open to everybody") && !log(of: trusting).contains("open to everybody")
+                    try log(of: other).contains("is unauthenticated")
+                        && !log(of: trusting).contains("is unauthenticated")
                 )
                 let metrics = String(decoding: try await trusting.send(.get, "/metrics").body, as: UTF8.self)
                 #expect(metrics.contains("\napus_open 1\n"))

@@ -47,7 +47,7 @@ extension ProcessTests {
                 // Everything that was taken is worked at.
                 let done = try await cluster.outcomes(of: queued + [running.id])
                 #expect(done.allSatisfy { $0.status == "completed" })
-                try await cluster.awaitStatus(at: node, saying: "node-1 has no room on its disk", "free space there")
+                try await cluster.awaitStatus(at: node, saying: "the disk of node-1 is full", "free up disk space")
                 #expect(try await node.send(.post, "/api/tasks", body: Self.large).status == 507)
 
                 try FileManager.default.removeItem(atPath: ballast)
@@ -91,7 +91,7 @@ extension ProcessTests {
                 try await node.kill()
                 try node.start()
                 try await cluster.awaitHealthy()
-                try await cluster.awaitStatus(at: other, saying: "node-1 has no room", "free space on its disk")
+                try await cluster.awaitStatus(at: other, saying: "node-1 has no disk space", "free up disk space")
             }
         }
 

@@ -18,16 +18,19 @@ extension ProcessTests {
                     let link = try StrangerLink(to: node.peerPort, as: "nobody")
                     link.send(.request, Frame(MessageTag.order.rawValue, order.bytes))
                     let objection = try #require(try link.answer().flatMap { Objection($0) })
-                    #expect(objection.reason.contains("nobody is none"))
+                    #expect(objection.reason.contains("nobody is not a cluster member"))
                     #expect(!objection.isCarriedOut)
                 }
                 let accepted = try await node.submit("echo", "1")
                 #expect(try await cluster.outcomes(of: [accepted.id]).first?.status == "completed")
                 #expect(node.isAlive)
                 let log = try String(decoding: Data(contentsOf: URL(filePath: node.log)), as: UTF8.self)
-                #expect(log.components(separatedBy: "a stranger was refused").count == 2, "once a minute")
+                #expect(
+                    log.components(separatedBy: "rejected a members-only message from an unknown node").count == 2,
+                    "once a minute")
                 try await cluster.awaitStatus(
-                    at: node, saying: "node-1 has refused an order of nobody", "close its port for links (--peer)")
+                    at: node, saying: "node-1 rejected an administrative command from nobody",
+                    "restrict its peer port (--peer)")
             }
         }
 
@@ -38,7 +41,7 @@ extension ProcessTests {
                 try await cluster.nodes[1].kill()
                 let strangers = try Crowd(of: 1100, at: victim.peerPort)
                 try await cluster.awaitStatus(
-                    at: victim, saying: "node-1 has turned away", "connections of strangers", "close its port for links"
+                    at: victim, saying: "node-1 rejected", "connections from unknown peers", "restrict its peer port"
                 )
                 // It has to link the first one anew, and needs it once the third one is gone.
                 try cluster.nodes[1].start()

@@ -41,7 +41,7 @@ extension ProcessTests {
                     let document = try await cluster.nodes[0].cluster()
                     return document.status == "degraded"
                         && document.warnings.contains {
-                            $0.hasPrefix("node-1, node-2, node-3 cannot use the registry")
+                            $0.hasPrefix("node-1, node-2, node-3 cannot use Redis")
                                 && $0.contains("OOM command not allowed")
                         }
                 }

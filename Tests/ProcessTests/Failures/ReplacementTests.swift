@@ -29,9 +29,9 @@ extension ProcessTests {
                 let said = try String(
                     decoding: Data(contentsOf: URL(filePath: old.log)).dropFirst(before), as: UTF8.self)
                 #expect(
-                    said.contains("was replaced: a later start of that name runs at 127.0.0.1:\(new.peerPort)"),
+                    said.contains("was replaced by a newer node at 127.0.0.1:\(new.peerPort)"),
                     "\(said)")
-                #expect(said.contains("start this one with a folder and a --name of its own"), "\(said)")
+                #expect(said.contains("start this one with its own --name and data directory"), "\(said)")
                 try await cluster.awaitHealthy(others + [new])
                 // Cause and cure are for whoever runs the old one. The cluster needs nothing, least of all `recover`.
                 for node in others + [new] { try await cluster.awaitStatus(at: node) }

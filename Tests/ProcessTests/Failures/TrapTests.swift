@@ -37,7 +37,7 @@ extension ProcessTests {
             try await cluster.await("\(victim.name) has ended") { !victim.isAlive }
             for node in others {
                 try await cluster.await("\(node.name) knows what ran there") {
-                    try String(contentsOfFile: node.log, encoding: .utf8).contains("tasks ran at a node that is gone")
+                    try String(contentsOfFile: node.log, encoding: .utf8).contains("a node died while running tasks")
                 }
             }
         }

@@ -242,6 +242,16 @@ struct LocalCluster: Sendable {
         if !isSaid { throw HarnessError("\(node.name) does not say \(parts), but \(said)") }
     }
 
+    /// Waits until the node reports exactly one alert that contains all `parts`.
+    func awaitAlert(at node: TestNode, saying parts: String...) async throws {
+        var alerts: [String] = []
+        let isReported = try await eventually(within: .seconds(30), every: .milliseconds(50)) {
+            alerts = try await node.get("/api/alerts", as: AlertsDocument.self).alerts.map(\.text)
+            return alerts.count { alert in parts.allSatisfy { alert.contains($0) } } == 1
+        }
+        if !isReported { throw HarnessError("\(node.name) reports no alert with \(parts), but \(alerts)") }
+    }
+
     /// Waits until all tasks have ended, asking `from` in turn. Any other answer than a task is asked again.
     func outcomes(
         of ids: [TaskID], from some: [TestNode]? = nil, within limit: Duration = .seconds(60)

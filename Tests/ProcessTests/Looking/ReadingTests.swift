@@ -23,7 +23,7 @@ extension ProcessTests {
                 #expect(try await ask(.get, "/").status == 200)
                 let refused = try await ask(.delete, "/api/tasks/\(task)")
                 #expect(refused.status == 403)
-                #expect(refused.problem.message.contains("only answers questions"))
+                #expect(refused.problem.message.contains("is read-only"))
                 #expect(try await cluster.nodes[0].task(task).status == "scheduled")
                 let metrics = String(decoding: try await ask(.get, "/metrics").body, as: UTF8.self)
                 #expect(metrics.contains(#"{operation="submitTask",code="2xx"} 1"#), "both addresses count together")

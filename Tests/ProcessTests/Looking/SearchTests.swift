@@ -157,7 +157,7 @@ extension ProcessTests {
                 #expect(said.output.contains("\(wanted)"), "\(said.output)")
                 let cancelling = ContinuousClock.now
                 let ended = try await Binary.run(["cancel", "--queue", "default", "--node", node.url], home: node.data)
-                #expect(ended.output.contains("60000 tasks cancelled"), "\(ended.output)")
+                #expect(ended.output.contains("Cancelled 60000 "), "\(ended.output)")
                 measured("60,000 tasks were cancelled in \(shown(ContinuousClock.now - cancelling))")
                 #expect(try await node.task(wanted).status == "scheduled")
             }
