@@ -203,6 +203,17 @@ struct StatusReportTests {
         #expect(lines.last == "node-2: killed 3s ago. Run `apus restart 2` to start it.")
     }
 
+    @Test func aDismissedLocalNodeIsNotReportedAsACrash() throws {
+        var node = try endedNode()
+        node.lastAction = nil
+        var local = ClusterState()
+        local.update(node)
+        let left = lines(StatusReport(cluster: try document(states: ["alive", "left", "alive"]), local: local))
+        #expect(left.last == "node-2: left the cluster. Run `apus restart 2` to add it again.")
+        let dead = lines(StatusReport(cluster: try document(states: ["alive", "dead", "alive"]), local: local))
+        #expect(dead.last == "node-2: exited. See `apus logs 2`, or run `apus restart 2` to start it.")
+    }
+
     @Test func columnsThatDoNotFitAreLeftOutByRank() {
         var table = Table(columns: [
             .init(title: "a"), .init(title: "bb", isRightAligned: true, rank: 1), .init(title: "ccc", rank: 2),

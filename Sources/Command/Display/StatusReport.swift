@@ -207,8 +207,12 @@ struct StatusReport {
         if nodes.allSatisfy({ $0.process == nil }) {
             return ["The local cluster is stopped. Run `\(calledAs) up` to start it."]
         }
-        return nodes.filter { $0.condition != .running }.map { node in
+        return nodes.filter { $0.condition != .running }.map { node -> String in
             let condition = node.condition
+            let hasLeft = cluster?.members.contains { $0.name == node.name && $0.state == "left" } ?? false
+            if hasLeft, condition == .ended {
+                return "\(node.name): left the cluster. Run `\(calledAs) restart \(node.index)` to add it again."
+            }
             let advice =
                 switch condition {
                 case .paused: "Run `\(calledAs) resume \(node.index)` to resume it."

@@ -100,7 +100,7 @@ extension ClusterState.Node.Condition {
         case .paused(let since): return "paused" + ago(since)
         case .killed(let at): return "killed" + ago(at)
         case .stopped(let at): return "stopped" + ago(at)
-        case .ended: return "exited unexpectedly"
+        case .ended: return "exited"
         }
     }
 }
