@@ -22,6 +22,7 @@ import urllib.request
 import pytest
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.support.select import Select
 
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/release/apus"))
 HERE = pathlib.Path(__file__).parent
@@ -62,6 +63,13 @@ class Cluster:
         request = urllib.request.Request(self.address[node] + path, data, {"Content-Type": "application/json", **(headers or {})}, method=method)
         with urllib.request.urlopen(request, timeout=30) as answer:
             return json.load(answer)
+
+    def raw(self, path, body=None, method=None):
+        """Sends and returns JSON text, for tests that depend on its exact bytes."""
+        data = None if body is None else body.encode()
+        request = urllib.request.Request(self.address["node-1"] + path, data, {"Content-Type": "application/json"}, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return response.read().decode()
 
     def end(self, node, sign=signal.SIGKILL):
         """Returns the moment of the signal: the verbs take a while themselves."""
@@ -117,7 +125,7 @@ class Page:
     def open(self, address, place=""):
         self.driver.get("about:blank")
         self.driver.get(f"{address}/{place}")
-        until(lambda: "listening to" in self.text(".source"), "the page gets events")
+        until(lambda: "Connected to" in self.text(".source"), "the page gets events")
 
     def go(self, place):
         """To another place of the same page."""
@@ -144,7 +152,7 @@ class Page:
         try:
             yield
         except AssertionError as error:
-            raise AssertionError(f"{error}; the page has: {' '.join(self.text('main').split())[:1500]}; {self.errors()}") from None
+            raise AssertionError(f"{error}; the page has: {' '.join(self.text('main, dialog, #toasts').split())[:1500]}; {self.errors()}") from None
 
     def click(self, words, within="main"):
         """The first link or button that begins so, once it is there."""
@@ -154,6 +162,22 @@ class Page:
             return Boolean(found)"""
         with self.telling():
             until(lambda: self.script(script, words, within), f"{within} has {words}")
+
+    def fill(self, label, text, within="dialog"):
+        """Replaces the content of the field whose label starts with `label`, or selects the option with this text."""
+        script = """return [...document.querySelectorAll(`${arguments[1]} label.field`)]
+            .find(field => field.textContent.startsWith(arguments[0]))?.querySelector("input, select, textarea")"""
+        with self.telling():
+            control, _ = until(lambda: self.script(script, label, within), f"{within} has a field {label}")
+        if control.tag_name == "select":
+            Select(control).select_by_visible_text(text)
+        else:
+            control.clear()
+            control.send_keys(text)
+
+    def buttons(self):
+        """The labels of the visible buttons in the current view."""
+        return set(self.script("return [...document.querySelectorAll('main button')].filter(b => b.checkVisibility()).map(b => b.innerText)"))
 
     def look(self, width, theme):
         """As on another screen, until the test ends."""

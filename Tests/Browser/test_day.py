@@ -83,16 +83,16 @@ def tab_to(page, words):
 def test_an_order_that_does_not_arrive_is_found_and_its_reason_told(shop, page):
     page.open(shop.url)
     page.press("/", "order A-4711", Keys.ENTER)
-    page.click("Try order=A-4711")
-    page.row("paused", "order=A-4711", "its queue is paused")
+    page.click("Search for order=A-4711")
+    page.row("Paused", "order=A-4711", "Queue is paused")
     page.press("j", Keys.ENTER)
-    page.says(".panel", "Resume its queue")
+    page.says(".panel", "Resume queue")
     assert page.errors() == []
 
 
 def test_a_search_finds_parts_and_a_whole_id_opens_what_it_is(shop, page):
     page.open(shop.url)
-    for words, parts in [("TRANSL", ["translate", "no worker runs its type"]), ("order 27 exp", ["charge", "order 27 expired"]),
+    for words, parts in [("TRANSL", ["translate", "No worker serves"]), ("order 27 exp", ["charge", "order 27 expired"]),
                          (shop.paused[0][:23], ["order=A-4700"])]:
         page.press("/", words, Keys.ENTER)
         page.row(*parts)
@@ -101,31 +101,31 @@ def test_a_search_finds_parts_and_a_whole_id_opens_what_it_is(shop, page):
     page.press("/", shop.paused[1], Keys.ENTER)
     page.says(".panel", "A-4701")
     page.press("/", "nothing-has-this", Keys.ENTER)
-    page.says("main", "No task fits")
-    page.says(".foot", "none ended earlier, back to")
+    page.says("main", "No matching tasks")
+    page.says(".foot", "none from the task archive (searched back to")
     assert page.errors() == []
 
 
 def test_each_reason_has_one_word_in_all_views(shop, page):
-    reasons = {LONG: ("paused", 60), "later": ("delayed", 1), "after": ("waits for others", 2), "flaky": ("retrying", 3),
-               "texts": ("nobody serves it", 4), "slow": ("at a limit", 5)}
+    reasons = {LONG: ("Paused", 60), "later": ("Delayed", 1), "after": ("Blocked", 2), "flaky": ("Retrying", 3),
+               "texts": ("No worker", 4), "slow": ("Throttled", 5)}
     page.open(shop.url, "#queues")
     for queue, (word, count) in reasons.items():
-        page.row(queue[-12:], f" {count} {word} ")
+        page.row(queue[-12:], f" {count} {word.lower()} ".replace("no worker", "without a worker"))
     for queue, (word, count) in reasons.items():
         page.go(f"#tasks?queue={queue}")
         page.says(".toolbar", f"{word} {count}")
         page.click(word, ".toolbar")
         page.says(".chip[aria-current]", word)
         until(lambda word=word, count=count: [row.strip().startswith(word) for row in page.rows()] == [True] * min(50, count), f"{count} are {word}")
-    page.go("#now")
-    page.says(".figures", "paused 60")
+    page.go("#overview")
+    page.says(".figures", "Paused 60")
     assert page.errors() == []
 
 
 def test_a_link_leads_to_no_other_route(shop, page):
     page.open(shop.url, "#tasks/..%2Fcluster")
-    page.says("main", "No name")
+    page.says("main", "Invalid name")
     assert page.errors() == []
 
 
@@ -139,7 +139,7 @@ def test_pages_turn_by_keys_and_stand_in_the_address(shop, page):
     page.press("[")
     page.row("A-4759")
     page.find("th.pick input")[0].click()
-    page.says(".bulk", "or all 60 that fit: Cancel all")
+    page.says(".bulk", "All 60 matching tasks: Cancel all")
     # The middle of a long name is out of sight, but in what is copied.
     assert page.script("getSelection().selectAllChildren(document.querySelector('td .name[title]')); return String(getSelection())") == LONG
 
@@ -149,21 +149,21 @@ def test_a_row_follows_its_task_and_keeps_its_place(shop, page):
     page.open(shop.url, "#tasks?queue=live&waiting=delayed")
     page.says(".foot", "2 tasks")
     shop.ask(f"/api/tasks/{first}", {"run_at": None}, "PATCH")
-    page.row("done")
-    assert [row.split()[0] for row in page.rows()] == ["delayed", "done"]
-    page.click("Renew the list: 1 task changed")
+    page.row("Completed")
+    assert [row.split()[0] for row in page.rows()] == ["Delayed", "Completed"]
+    page.click("Refresh (1 task changed)")
     page.says(".foot", "1 task")
 
 
 def test_a_list_without_answers_says_how_old_it_is(shop, page):
     page.open(shop.url, "#queues")
-    page.says(".age", "live")
+    page.says(".age", "Live")
     page.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/api/queues*"]})
     try:
-        until(lambda: page.find(".list.stale") and re.fullmatch(r"\d+ s old", page.text(".age")), "it is grey, and tells its age")
+        until(lambda: page.find(".list.stale") and re.fullmatch(r"Updated \d+ s ago", page.text(".age")), "it is grey, and tells its age")
     finally:
         page.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
-    page.says(".age", "live")
+    page.says(".age", "Live")
     assert not page.find(".stale")
 
 
@@ -187,19 +187,19 @@ def test_a_late_first_event_leaves_no_wrong_clock(shop, page):
 
 
 def test_three_mistakes_are_three_rows_and_a_retry_tells_its_outcome(shop, page):
-    page.open(shop.url, "#failed?type=charge")
+    page.open(shop.url, "#errors?type=charge")
     causes = ["PaymentError: card of order", "KeyError: 'total'", "ZeroDivisionError"]
     for cause in causes:
         assert page.row(cause, "shop.py", "in charge", " 100 ", "shop 41 only").strip().startswith(cause)
-    assert len(page.rows("[aria-label=errors] tbody tr")) == 3 and "Traceback" not in page.text("main")
+    assert len(page.rows("[aria-label=Errors] tbody tr")) == 3 and "Traceback" not in page.text("main")
     page.click("PaymentError")
     page.says(".sample", "raise PaymentError")
     page.says(".foot", "1 error")
     shop.cluster.home.joinpath("mended").touch()
     page.click("Retry 100")
     page.click("Retry all 100", "dialog")
-    page.says(".outcome", "100 begun again: 98 done, 2 failed again")
-    page.click("Show them")
+    page.says(".outcome", "Retried 100 tasks: 98 completed, 2 failed again")
+    page.click("View failures")
     page.row("PaymentError", " 2 ")
     assert page.errors() == []
 
@@ -209,13 +209,17 @@ def test_a_busy_worker_stays_and_a_killed_one_comes_first(shop, page):
         shop.cluster.submit([{"task_type": "export", "queue": "exports", "payload": {"seconds": HOUR}}] * 2)
         page.open(shop.url)
         page.press("g", "o")
-        page.row("web-2", "is there", "shop 42", "2 of 2", "export")
+        page.row("web-2", "Online", "shop 42", "2 of 2", "export")
         assert "web-1" in page.rows()[0]
+        page.go("#overview")
+        page.says(".figures", "Workers 2 online 2 of 4 slots busy")
+        page.says(".figures", "Running 3 tasks 2 on workers, 1 on nodes")
+        page.go("#workers")
         page.click("shop 42")
         page.says(".foot", "1 worker")
         os.killpg(worker.pid, signal.SIGKILL)
     page.driver.back()
-    page.row("web-2", "silent", seconds=60)
+    page.row("web-2", "Offline", seconds=60)
     until(lambda: [row.split()[0][:5] for row in page.rows()] == ["web-2", "web-1"], "the silent one is the first")
     assert page.errors() == []
 
@@ -231,7 +235,7 @@ def test_messages_hide_no_workflow_and_its_failed_step_is_near(shop, page):
     tab_to(page, "998 ×")
     page.press(Keys.ENTER)
     page.says(".foot", "1 step")
-    page.row("failed", "page-117", "no such page")
+    page.row("Failed", "page-117", "no such page")
     page.go("#messages")
     page.says(".foot", "50 messages")
     page.press("]")
@@ -247,8 +251,8 @@ def test_what_was_slow_last_night(shop, page):
     until(lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()), "the slower one is first")
     page.press("j", Keys.ARROW_RIGHT, Keys.ENTER)
     page.says("main h1", "report")
-    page.says(".chip[aria-current]", "hour")
-    page.click("As a table", ".plot.processing")
+    page.says(".chip[aria-current]", "Hour")
+    page.click("Table", ".plot.processing")
     page.says(".plot.processing", "12 s")
     assert page.errors() == []
 
@@ -258,9 +262,11 @@ def test_which_deploy_made_the_mails_fail(shop, page, span):
     page.open(shop.url, f"#types/mail?span={span}")
     marks = "return [...document.querySelectorAll('.marked')].map(mark => mark.textContent)"
     until(lambda: page.script(marks) == ["mailer 7"] * 4, "each plot has this deploy, and none of other types")
+    assert page.script("""return [...document.querySelectorAll(".plot")].every(plot => [...plot.querySelectorAll(".marked")]
+        .every(label => label.getBoundingClientRect().bottom < plot.querySelector(".line").getBoundingClientRect().top))"""), "labels cover data"
     if span == "hour":
-        page.row("mailer 7", "40 %", "× slower")
-        page.row("before", " 0 % ")
+        page.row("mailer 7", "40%", "× slower")
+        page.row("Earlier", " 0% ")
     assert page.errors() == []
 
 
@@ -276,7 +282,7 @@ def test_a_column_sorts_and_limits_of_a_type_can_be_undone(shop, page):
     page.find("[name=failures]")[0].send_keys("7")
     page.click("Save")
     until(lambda: settings()["breaker"] == {"failures": 7, "rest": 30}, "the breaker is set")
-    page.says(".facts", "Breaker closed")
+    page.says(".facts", "Circuit breaker Closed")
     page.click("Undo", "#toasts")
     until(lambda: settings()["breaker"] is None, "it is taken back")
 
@@ -284,15 +290,18 @@ def test_a_column_sorts_and_limits_of_a_type_can_be_undone(shop, page):
 def test_a_trouble_has_a_line_until_it_is_mended(shop, page):
     shop.cluster.submit([{"task_type": "http", "queue": "hooks", "payload": {}, "max_retries": 0}] * 25)
     page.open(shop.url)
-    page.row("translate", "What waits")
-    page.row("http", "your code", "Errors")
-    page.script("[...document.querySelectorAll('.troubles tr')].find(row => row.innerText.includes('http')).querySelector('a').click()")
+    page.row("translate", "Waiting tasks")
+    page.row("http", "Application code", "Errors")
+    assert sum("translate" in row for row in page.rows(".alerts tbody tr")) == 1
+    assert shop.ask("/api/cluster")["status"] == "healthy"
+    page.says(".sentence", "Healthy")
+    page.script("[...document.querySelectorAll('.alerts tr')].find(row => row.innerText.includes('http')).querySelector('a').click()")
     page.row("http", " 25 ")
     page.go("#tasks?type=translate")
     page.click("Cancel all")
     page.click("Cancel all", "dialog")
-    page.go("#now")
-    until(lambda: "http" in page.text(".troubles") and "translate" not in page.text(".troubles"), "nothing waits for that type any more")
+    page.go("#overview")
+    until(lambda: "http" in page.text(".alerts") and "translate" not in page.text(".alerts"), "nothing waits for that type any more")
     assert page.errors() == []
 
 
@@ -311,10 +320,10 @@ LOADED = "return document.querySelector('main:not(:has([aria-busy]))')?.textCont
 
 @pytest.mark.parametrize(("width", "theme"), [(1440, "light"), (1150, "dark"), (390, "dark")])
 def test_each_view_fits_its_window(shop, page, width, theme):
-    views = {"#now": LONG[-12:], "#tasks": "tasks", f"#tasks?queue={LONG}": "A-4759", f"#tasks/{shop.paused[2]}": "A-4702", "#failed": "KeyError",
-             "#queues": LONG[-12:], f"#queues/{LONG}": "Done per minute", "#types?span=week": "report", "#types/mail": "Deploys",
+    views = {"#overview": LONG[-12:], "#tasks": "tasks", f"#tasks?queue={LONG}": "A-4759", f"#tasks/{shop.paused[2]}": "A-4702", "#errors": "KeyError",
+             "#queues": LONG[-12:], f"#queues/{LONG}": "Completed per minute", "#types?span=week": "report", "#types/mail": "Deploys",
              "#workflows": "catalogue", f"#workflows/{shop.flow}": "50 steps", "#workers": "web-1", "#schedules": "nightly",
-             "#topics": "orders.#", "#messages": "50 messages", "#nodes/node-2": "Journal"}
+             "#topics": "orders.#", "#messages": "50 messages", "#nodes": "Unfinished tasks on disk", "#nodes/node-2": "Journal"}
     page.look(width, theme)
     page.open(shop.url)
     for place, words in views.items():
@@ -330,23 +339,33 @@ def test_each_view_fits_its_window(shop, page, width, theme):
 def test_the_register_has_what_no_ledger_keeps(shop, page):
     submit = lambda tasks: shop.cluster.ask("node-3", "/api/tasks/batch", tasks)["results"]
     id = submit([{"task_type": "noop", "metadata": {"order": "B-0815"}, "result_ttl": 1}])[0]["id"]
-    until(lambda: shop.ask("/api/tasks/ended?text=B-0815")["tasks"], "it has ended")
+    until(lambda: shop.ask("/api/archive?text=B-0815")["tasks"], "it has ended")
     # A ledger lists the 10,000 tasks that have ended last. To be cancelled is the quickest end.
     for _ in range(2):
         submit([{"task_type": "noop", "queue": "crowd", "delay": HOUR, "result_ttl": 1}] * 5100)
     until(lambda: not shop.ask("/api/tasks?queue=crowd", method="DELETE")["cancelled"], "all are cancelled", 120)
     until(lambda: not shop.ask("/api/tasks?text=B-0815")["tasks"], "only the register has it", 60)
     page.open(shop.url, "#tasks?text=b-0815")
-    page.row("done", "order=B-0815")
-    page.says(".foot", "1 ended earlier")
+    page.row("Completed", "order=B-0815")
+    page.says(".foot", "1 from the task archive")
     page.press("j", Keys.ENTER)
-    page.says(".panel", "Only the register remembers this task")
+    page.says(".panel", "only in the task archive")
     assert id in page.text(".panel")
     page.go("#tasks?queue=crowd&in=register")
-    page.row("cancelled", "crowd")
+    page.row("Cancelled", "crowd")
     page.press("]")
     page.says(".foot", "50 tasks Newest")
     assert page.errors() == []
+
+
+def test_on_a_phone_the_header_is_short_and_times_do_not_wrap(shop, page):
+    page.look(390, "light")
+    page.open(shop.url, "#types/mail")
+    page.row("mailer 7")
+    assert page.script("return document.querySelector('main').getBoundingClientRect().top") < 110
+    assert page.script("""const range = document.createRange();
+        range.selectNodeContents(document.querySelector("[aria-label=Deploys] tbody td:nth-child(2)"));
+        return range.getClientRects().length""") == 1
 
 
 def test_on_a_phone_no_bar_covers_another(shop, page):

@@ -26,15 +26,15 @@ def test_the_page_goes_on_at_a_node_of_the_last_release(mixed, page):
     flow = mixed.ask("node-2", "/api/workflows", {"name": "order", "tasks": steps})["id"]
     later = mixed.ask("node-2", "/api/tasks", {"task_type": "sleep", "payload": {"seconds": 0}, "delay": 600})["id"]
     page.open(mixed.address["node-1"], "#tasks")
-    page.says(".toolbar", "waiting")
+    page.says(".toolbar", "Waiting")
     mixed.end("node-1")
-    page.says(".toolbar", "scheduled")
-    page.row("scheduled", "sleep")
+    page.says(".source", "node-1 is")
+    page.row("sleep", "Starts in")
     mixed.ask("node-2", f"/api/tasks/{later}", {"run_at": None}, "PATCH")
-    page.row("done", "sleep")
-    for place, words in {"#now": "billing", "#tasks?text=fail": "no such account", "#failed": "Retry 1", "#queues/billing": "In the last minute",
+    page.row("Completed", "sleep")
+    for place, words in {"#overview": "billing", "#tasks?text=fail": "no such account", "#errors": "Retry 1", "#queues/billing": "Last minute",
                          "#types": "sleep", "#types/sleep": "Served by", "#workflows": "order", f"#workflows/{flow}": "2 steps",
-                         "#workers": "No worker", "#nodes/node-1": "Its tasks are at"}.items():
+                         "#workers": "No worker", "#nodes/node-1": "New owner"}.items():
         page.go(place)
         page.says("main", words)
         until(lambda: not page.find("main [role=alert]"), f"{place} asks nothing that is refused")

@@ -96,6 +96,7 @@ def test_rows_stand_still_while_one_is_selected(cluster, page):
     page.find("td.pick input")[0].click()
     until(lambda: "1 selected" in page.text(".bulk"), "the selection has its actions")
     next(b for b in page.find(".bulk button") if b.text == "Cancel").click()
+    page.click("Cancel task", "dialog")
     until(lambda: cluster.ask("node-1", f"/api/tasks/{first}")["status"] == "cancelled", "the selected one is cancelled")
     until(lambda: page.find(".more"), "the button is back")
     page.find(".more")[0].click()
@@ -105,7 +106,7 @@ def test_rows_stand_still_while_one_is_selected(cluster, page):
 def test_all_that_fit_are_retried_but_not_what_fails_later(cluster, page):
     old = [cluster.failed(f"no such account {n}", queue="accounts") for n in range(3)]
     other = cluster.failed("the disk is full", queue="accounts")
-    page.open(cluster.address["node-1"], "#failed?queue=accounts")
+    page.open(cluster.address["node-1"], "#errors?queue=accounts")
     until(lambda: len(page.rows()) == 6, "two groups and four tasks")
     # What has failed within the last second is not in a preview: it is asked for again then.
     until(lambda: page.script("""const dialog = document.querySelector("dialog");
@@ -125,5 +126,5 @@ def test_a_task_is_submitted_by_keyboard(cluster, page):
     page.press("n")
     until(lambda: page.focus() == "" and page.find("dialog[open]"), "the dialog is open, with the focus in it")
     page.press("noop", Keys.ENTER)
-    until(lambda: "noop accepted at" in page.text(".toast"), "it is accepted")
+    until(lambda: "Submitted task noop to" in page.text(".toast"), "it is accepted")
     assert page.errors() == []

@@ -65,14 +65,14 @@ def sign_in(page, token):
 
 def test_it_asks_for_a_token_and_again_when_that_is_revoked(guarded, page):
     page.driver.get(guarded.url)
-    until(lambda: "wants a token" in page.text(".login"), "the page asks")
+    until(lambda: "requires an API token" in page.text(".login"), "the page asks")
     token = guarded.verb("add", "ada", "--scopes", "read")
     blind = guarded.verb("add", "shop", "--scopes", "submit")
-    for wrong, reason in [("secret", "begins with apus_"), (token[:-1], "mistyped"), (blind, "may not look")]:
+    for wrong, reason in [("secret", "starts with apus_"), (token[:-1], "mistyped"), (blind, "cannot open the dashboard")]:
         sign_in(page, wrong)
         until(lambda reason=reason: reason in page.text(".login"), reason)
     sign_in(page, token)
-    until(lambda: "listening to" in page.text(".source") and "Sign out ada" in page.text("#health"), "the page gets events")
+    until(lambda: "Connected to" in page.text(".source") and "Sign out ada" in page.text("#health"), "the page gets events")
     assert not page.find("#submit")[0].is_displayed() and not page.driver.get_cookies()
     guarded.verb("revoke", "ada")
     until(lambda: "revoked" in page.text(".login"), "the page asks again")
@@ -82,7 +82,7 @@ def test_it_asks_for_a_token_and_again_when_that_is_revoked(guarded, page):
 def test_who_may_only_watch_sees_numbers_and_is_told_what_the_rest_takes(guarded, page):
     page.open(guarded.url, f"#token={guarded.verb('add', 'wall', '--scopes', 'watch')}")
     try:
-        for place, words in {"#now": "Waiting: 0", "#types": "Done per minute", "#workers": "No worker", "#tasks": "read", "#failed": "read"}.items():
+        for place, words in {"#overview": "completed/s", "#types": "Completed per minute", "#workers": "No worker", "#tasks": "read", "#errors": "read"}.items():
             page.go(place)
             page.says("main [role=alert]" if words == "read" else "main", words)
         assert page.errors() == []
@@ -95,12 +95,56 @@ def test_the_address_for_reading_has_the_search_and_no_buttons(guarded, page):
     headers = {"Content-Type": "application/json", "Authorization": f"Bearer {guarded.token}"}
     urllib.request.urlopen(urllib.request.Request(f"{guarded.url}/api/tasks?wait=20", task, headers), timeout=30).close()
     page.open(guarded.wall, f"#token={guarded.token}")
-    for place, words in {"#tasks?text=SUCH": "no such order", "#failed": "1 dead letter", "#queues/default": "In the last minute",
+    for place, words in {"#tasks?text=SUCH": "no such order", "#errors": "1 dead letter", "#queues/default": "Last minute",
                          "#types/fail": "Served by"}.items():
         page.go(place)
         page.says("main", words)
-        assert {button.text for button in page.find("main button") if button.is_displayed()} <= {"As a table", "Copy"}, place
+        assert page.buttons() <= {"Table", "Copy"}, place
     assert page.errors() == []
+
+
+@pytest.fixture(scope="module")
+def write_buttons(guarded):
+    """For each view with write actions: its link, a text that shows it has loaded, and its buttons for the submit and admin scopes."""
+    def send(path, body, method="POST"):
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {guarded.token}"}
+        with urllib.request.urlopen(urllib.request.Request(guarded.url + path, json.dumps(body).encode(), headers, method=method), timeout=30) as response:
+            return json.load(response)
+
+    approval = send("/api/tasks", {"task_type": "apus.wait"})["id"]
+    workflow = send("/api/workflows", {"tasks": [{"ref": "review", "task_type": "apus.wait"}]})["id"]
+    send("/api/schedules/yearly", {"cron": "@yearly", "task": {"task_type": "noop"}}, "PUT")
+    return [
+        (f"#tasks/{approval}", "Waiting for approval", {"Approve", "Reject", "Cancel task", "Send signal"}, set()),
+        (f"#workflows/{workflow}", "Awaiting approval", {"Approve", "Reject", "Cancel"}, set()),
+        ("#schedules", "yearly", {"Run now"}, {"New schedule", "Edit", "Pause", "Delete"}),
+    ]
+
+
+@pytest.mark.parametrize(("address", "scopes", "label", "explanation"), [
+    ("wall", "admin", "Read-only", "This address is read-only"),
+    ("url", "read", "Read-only", "require the submit scope"),
+    ("url", "read,submit", "Limited access", "require the admin scope"),
+    ("url", "admin", None, None),
+])
+def test_only_permitted_actions_are_offered(guarded, write_buttons, page, address, scopes, label, explanation):
+    token = guarded.verb("add", f"{address}-{scopes.replace(',', '-')}", "--scopes", scopes)
+    page.open(getattr(guarded, address), f"#token={token}")
+    try:
+        page.says("#health", "Sign out")
+        may_submit = address == "url" and scopes != "read"
+        may_administer = address == "url" and scopes == "admin"
+        for place, text, submit, admin in write_buttons:
+            page.go(place)
+            page.says("main", text)
+            expected = (submit if may_submit else set()) | (admin if may_administer else set())
+            until(lambda expected=expected: page.buttons() - {"Copy"} == expected, f"{place} offers {expected}")
+        if label:
+            page.click(label, "#health")
+            page.says("dialog", explanation)
+        assert page.errors() == []
+    finally:
+        page.script("sessionStorage.clear()")
 
 
 @pytest.mark.parametrize("has_websockets", [True, False])
@@ -115,5 +159,5 @@ def test_a_link_signs_in_and_leaves_the_address_bar(guarded, page, has_websocket
     assert "apus_" not in page.driver.current_url
     until(lambda: "Sign out link-" in page.text("#health"), "it knows whose token it has")
     page.script("[...document.querySelectorAll('#health button')].find(b => b.innerText.startsWith('Sign out')).click()")
-    until(lambda: "wants a token" in page.text(".login"), "the page asks")
+    until(lambda: "requires an API token" in page.text(".login"), "the page asks")
     assert page.errors() == []

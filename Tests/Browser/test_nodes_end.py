@@ -5,7 +5,7 @@ import signal
 
 from conftest import moment, until
 
-DONE = "return Number(document.querySelector('.figure:nth-child(3) strong').textContent)"
+DONE = "return Number(document.querySelector('.figure:nth-child(1) strong').textContent)"
 TOLD = "return document.querySelectorAll('.phases .told:not([hidden])').length === 5"
 
 
@@ -14,25 +14,28 @@ def test_the_page_goes_on_when_its_own_node_is_killed(mortal, page):
     mortal.busy()
     page.script("window.here = true")
     until(lambda: page.script(DONE) > 0, "tasks are done")
-    seen = page.watch(".source", "listening to node-[23]")
+    seen = page.watch(".source", "Connected to node-[23]")
     killed = mortal.end("node-1")
     took = seen() - killed
     print(f"measured: another node is listened to after {took:.2f} s")
     assert took < 1
-    until(lambda: "node-1 is gone" in page.text(".tale h2"), "the page tells of its own node")
     until(lambda: page.script(DONE) > 0, "the counts go on")
+    page.says(".sentence", "Degraded: 2 of 3 nodes alive")
+    assert mortal.ask("node-2", "/api/cluster")["status"] == "degraded"
+    page.click("View nodes", "#health")
+    page.says(".tale h2", "node-1 is down")
     assert page.script("return window.here"), "the page was loaded anew"
     assert page.errors() == []
 
 
 def test_the_page_leaves_a_node_that_is_paused_and_comes_back(mortal, page):
     page.open(mortal.address["node-1"])
-    seen = page.watch(".source", "listening to node-[23]")
+    seen = page.watch(".source", "Connected to node-[23]")
     took = -mortal.end("node-1", signal.SIGSTOP) + seen()
     print(f"measured: another node is listened to after {took:.2f} s")
     assert took < 4
     mortal.end("node-1", signal.SIGCONT)
-    until(lambda: "listening to node-1" in page.text(".source"), "the page is at its own node again", 60)
+    until(lambda: "Connected to node-1" in page.text(".source"), "the page is at its own node again", 60)
     assert page.errors() == []
 
 
@@ -44,7 +47,7 @@ def test_without_websockets_there_are_event_streams(mortal, page):
         };"""})
     try:
         page.open(mortal.address["node-1"])
-        seen = page.watch(".source", "listening to node-[23]")
+        seen = page.watch(".source", "Connected to node-[23]")
         took = -mortal.end("node-1") + seen()
         print(f"measured: another node is listened to after {took:.2f} s")
         assert took < 4
@@ -54,7 +57,7 @@ def test_without_websockets_there_are_event_streams(mortal, page):
 
 
 def test_the_card_tells_all_phases_of_a_kill(mortal, page):
-    page.open(mortal.address["node-1"])
+    page.open(mortal.address["node-1"], "#nodes")
     tasks = mortal.busy()["node-2"]
     until(lambda: re.fullmatch(r"[1-9]\d*\n[1-9]\d*\n[1-9]\d*", page.text(".lane .own b")), "each node owns tasks")
     page.script("""window.early = [];
@@ -66,22 +69,22 @@ def test_the_card_tells_all_phases_of_a_kill(mortal, page):
     told = page.text(".tale")
     shown, *times = [float(t) for t in re.findall(r"^(\d+\.\d\d) s$", told, re.MULTILINE)]
     assert len(times) == 5 and times == sorted(times) and shown in times[3:], told
-    assert re.search(r"node-[13] owns its \d+ tasks", told) and "none lost" in told, told
+    assert re.search(r"node-[13] took over \d+ tasks", told) and "No tasks lost" in told, told
     # By the histories of its tasks: the first that the new owner gave to a node, or that began where it had been given before.
     stories = [mortal.ask("node-1", f"/api/tasks/{id}/events")["events"] for id in tasks]
     begun = min(at for story in stories for e in story if e["event"] in ("leased", "started") and (at := moment(e["at"])) > killed)
     print(f"measured: work went on {begun - killed:.2f} s after the kill; the card says {shown:.2f} s")
     assert abs(shown - (begun - killed)) < 0.2
     until(lambda: page.find("[data-phase='6']"), "the tasks are worked off", 120)
-    next(b for b in page.find(".tale header button") if b.text == "Show again").click()
+    next(b for b in page.find(".tale header button") if b.text == "Replay").click()
     until(lambda: page.find("[data-phase='1']"), "it is shown again")
     page.go("#nodes/node-2")
-    page.says(".panel", "It last had")
-    assert re.search(r"Its tasks are at.*\nnode-[13]\s+\d+", page.text(".panel"))
+    page.says(".panel", "Last known tasks")
+    assert re.search(r"New owner.*\nnode-[13]\s+\d+", page.text(".panel"))
     mortal.run("restart", "2")
-    page.says(".panel", "Is back")
-    page.go("#now")
-    page.says(".tale h2", "node-2 was gone, and is back")
+    page.says(".panel", "Last failover")
+    page.go("#nodes")
+    page.says(".tale h2", "node-2 failed and has rejoined")
     assert page.errors() == []
 
 
@@ -89,7 +92,7 @@ def test_without_a_majority_the_page_says_so(careful, page):
     page.open(careful.address["node-1"])
     for node in ("node-2", "node-3"):
         careful.end(node)
-    until(lambda: "Standing still: 1 of 3 voters answers" in page.text(".sentence"), "the sentence on top")
+    until(lambda: "Degraded: no quorum, 1 of 3 voting nodes reachable" in page.text(".sentence"), "the sentence on top")
     page.find(".sentence a")[0].click()
     until(lambda: "Missing: node-2 and node-3" in page.text("main"), "what to do")
     assert page.errors() == []

@@ -3,11 +3,12 @@
 import json
 import urllib.parse
 
+import pytest
 from conftest import until
 from selenium.webdriver.common.keys import Keys
 
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"
-PLACES = ("#now", "#tasks", "#failed", "#queues", "#queues/default", "#types", "#workflows", "#workers", "#schedules", "#topics", "#nodes",
+PLACES = ("#overview", "#tasks", "#errors", "#queues", "#queues/default", "#types", "#workflows", "#workers", "#schedules", "#topics", "#nodes",
           "#nodes/node-1", "#nodes?missing")
 CONTROLS = ("button", "link", "searchbox", "combobox", "textbox", "checkbox", "spinbutton", "menuitem")
 
@@ -18,7 +19,7 @@ def test_markup_is_text_everywhere(cluster, page):
     page.open(cluster.address["node-1"])
     page.script("window.violations = []; addEventListener('securitypolicyviolation', event => violations.push(event.violatedDirective))")
     meta = urllib.parse.quote(f"{MARKUP}={MARKUP}")
-    for place in ("#failed", f"#tasks/{id}", f"#tasks?meta={meta}", "#workflows", f"#workflows/{flow}",
+    for place in ("#errors", f"#tasks/{id}", f"#tasks?meta={meta}", "#workflows", f"#workflows/{flow}",
                   f"#queues/{urllib.parse.quote(MARKUP, safe='')}"):
         page.script("location.hash = arguments[0]", place)
         until(lambda: MARKUP in page.script("return document.querySelector('main').textContent"), f"{place} shows it as it is")
@@ -38,6 +39,30 @@ def test_only_members_are_asked(cluster, page):
     assert asked and asked <= {urllib.parse.urlsplit(a).netloc for a in cluster.address.values()}
 
 
+@pytest.mark.parametrize(("link", "view", "field", "value"), [
+    ("#now", "Overview", None, None),
+    ("#failed?queue=billing", "Errors", "queue", "billing"),
+    ("#failed?sort=since", "Errors", "sort", "first-seen"),
+    ("#plans", "Schedules", None, None),
+    ("#messages", "Topics", None, None),
+    ("#tasks?in=register", "Tasks", "in", "archive"),
+    ("#queues?sort=run-95", "Queues", "sort", "p95-run-time"),
+])
+def test_former_links_still_work(cluster, page, link, view, field, value):
+    page.open(cluster.address["node-1"], link)
+    page.says("#pages [aria-current=page]", view)
+    if field:
+        assert page.script("return document.getElementsByName(arguments[0])[0].value", field) == value
+
+
+def test_assets_are_downloaded_compressed(cluster, page):
+    page.driver.execute_cdp_cmd("Network.clearBrowserCache", {})
+    page.open(cluster.address["node-1"])
+    sizes = page.script("""return performance.getEntriesByType("resource").filter(entry => /\\.(js|css)$/.test(entry.name))
+        .map(entry => [entry.encodedBodySize, entry.decodedBodySize])""")
+    assert len(sizes) > 30 and all(encoded < decoded for encoded, decoded in sizes)
+
+
 def test_keys_go_anywhere(cluster, page):
     page.open(cluster.address["node-1"])
     page.press("g", "c")
@@ -51,7 +76,7 @@ def test_keys_go_anywhere(cluster, page):
     page.press("p", "/")
     assert page.script("return document.activeElement.type") == "search"
     page.press(Keys.ESCAPE, "g", "n")
-    until(lambda: page.find(".stage"), "g n goes back")
+    until(lambda: page.find(".figures"), "g n goes back")
 
 
 def test_focus_is_seen_and_controls_have_names(cluster, page):

@@ -168,7 +168,7 @@ function press(event) {
   const act = goal ? () => app.go(goal.name) : keys[event.key] ?? {
     g: () => prefix = performance.now(),
     "/": () => search.focus(),
-    n: () => submit(app),
+    n: () => byID("submit").offsetParent && submit(app),
     p: () => pause(!live.paused),
     "?": settings,
   }[event.key];

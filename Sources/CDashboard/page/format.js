@@ -31,7 +31,7 @@ export function label(text) {
 // An error in a line. Older nodes tell no `cause`: that of a traceback is its last line.
 export function cause({ type, cause, message = "" }) {
   const words = cause ?? message.trim().split("\n").at(message.startsWith("Traceback") ? -1 : 0);
-  return words.startsWith(type) ? words : `${type.replaceAll("_", " ")}${words && `: ${words}`}`;
+  return words.startsWith(type) ? words : `${type}${words && `: ${words}`}`;
 }
 
 export function seconds(s) {

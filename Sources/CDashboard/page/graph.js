@@ -70,7 +70,7 @@ export function graph(boxes, link, marked) {
     columns.flat().map((box) => {
       const { index, name, steps, tasks } = box,
         many = steps.total > 1,
-        about = many ? counts(steps) : `${word(status(box))}, ${box.task_type}`;
+        about = many ? counts(steps) : `${box.task_type} (${word(status(box))})`;
       return h(
         `a.box.${status(box)}.${many ? "many" : "one"}`,
         {

@@ -216,6 +216,7 @@ export function list(
   on("age", () => {
     const old = (performance.now() - at()) / 1000;
     show(age, old >= 0 && (old < 2.5 ? "Live" : `Updated ${seconds(Math.floor(old))} ago`));
+    age.classList.toggle("fresh", old < 2.5);
     card.classList.toggle("stale", old > 5 && !live.paused);
   });
   atEnd(() => clearTimeout(typing));

@@ -41,7 +41,7 @@ const words = {
   absent: "Absent",
 };
 const lamps = { alive: "completed", suspect: "pending", dead: "failed" };
-const list = (names) => [...new Set(names)].join(", ") || "None";
+const list = (names) => names.length ? [...new Set(names)].map((name, i) => [i > 0 && ", ", label(name)]) : "None";
 const state = (m) =>
   h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "Draining" : words[m.state] ?? m.state);
 

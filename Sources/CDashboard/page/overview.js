@@ -69,7 +69,7 @@ function figures(queues, workers) {
       "#errors",
       number(letters),
       letters === 1 ? "dead letter" : "dead letters",
-      `${rate(rates.failed)} failures/s`,
+      `${rate(rates.failed)} failed/s`,
     ),
     figure(
       "Waiting",
@@ -129,7 +129,7 @@ export default {
           plot({ title: "Completed per second", kind: "completed", format: rate, least: 2 }),
           () => smooth(total("done")),
         ],
-        [plot({ title: "Failures per second", kind: "failed", format: rate, least: 2 }), () => smooth(total("failed"))],
+        [plot({ title: "Failed per second", kind: "failed", format: rate, least: 2 }), () => smooth(total("failed"))],
         [plot({ title: "Oldest wait", kind: "pending", format: seconds, least: 1 }), () => total("oldest")],
       ];
     main.append(

@@ -230,8 +230,8 @@ export function dialog({ title, body, actions = [], wide, cancel = "Cancel", typ
   const first = element.querySelector("input, select, textarea") ??
     buttons.findLast((b) => b.className === "primary") ?? away;
   first.focus();
-  // Selecting a whole payload would let one keystroke replace it.
-  if (first.tagName === "INPUT") first.select();
+  // A multi-line payload is not selected, since one keystroke would replace it.
+  if (!first.value.includes("\n")) first.select?.();
   return new Promise((resolve) =>
     element.onclose = () => {
       element.remove();

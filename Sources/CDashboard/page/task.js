@@ -220,8 +220,17 @@ function explanation(task, why) {
   // Nodes of release 1.2 report only the IDs of dependencies.
   const blockers = why.blockers ?? why.waits_for?.slice(0, 10).map((id) => ({ kind: "task", id })) ?? [];
   const others = blockers.filter(({ id }) => id !== task.id);
+  // For approvals and signals, the server's text suggests CLI commands where this view has buttons.
+  const detail = awaitsApproval(task)
+    ? "Waiting for approval."
+    : signalName(task)
+    ? `Waiting for signal ${signalName(task)}.`
+    : capitalize(why.detail);
   return [
-    notice(capitalize(why.detail), why.until && [" (", time(why.until), ")"]),
+    notice(
+      others.reduce((text, { id }) => id ? text.replace(id, shortID(id)) : text, detail),
+      why.until && [" (", time(why.until), ")"],
+    ),
     others.length > 0 && h("section.blockers", h("h3", "Blocked by"), h("ul", others.map(blocker))),
   ];
 }
@@ -237,7 +246,7 @@ function taskButtons(app, task, why) {
     task.status === "scheduled" && tool("Run now", (tasks) => act.change(tasks, { run_at: null }, "Starting")),
     why?.reason === "queue_paused" && button("Resume queue", () => act.pause(task.queue, false), "primary needs-admin"),
     waits && !external && tool("Change priority", act.priority),
-    act.open(task) && tool("Cancel", act.cancel),
+    act.open(task) && tool("Cancel task", act.cancel),
     !external && tool("Duplicate", () => submit(app, task)),
     task.status === "failed" && button("Purge", () => act.purge([task]), "quiet needs-admin"),
   ];

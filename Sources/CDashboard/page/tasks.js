@@ -214,10 +214,10 @@ export default {
         { again: again(), fits, behind, fixed: inArchive },
       ),
       fields: [
-        ["text", can("search") ? "Search ID, type, key, error, metadata" : "Exact task type"],
+        ["text", can("search") ? "Search by ID, key or any text" : "Exact task type"],
         ["queue", "Queue", "queue"],
         ["type", "Task type", "type"],
-        ["meta", "Metadata k=v"],
+        ["meta", "Metadata key=value"],
         ...can("past")
           ? [["in", "Search scope", [["", "Exclude payloads"], ["payload", "Include payloads"], [
             "archive",

@@ -164,7 +164,7 @@ const cancelWorkflow = (id) =>
 const workflowButtons = (id, status) =>
   h(
     "span.tools.needs-submit",
-    ["paused", "failed", "cancelled"].includes(status) && button("Retry", () => retryWorkflow(id), "primary"),
+    ["paused", "failed"].includes(status) && button("Retry", () => retryWorkflow(id), "primary"),
     ["running", "paused"].includes(status) && button("Cancel", () => {
       cancelWorkflow(id);
     }),
