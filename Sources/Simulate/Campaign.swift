@@ -79,7 +79,7 @@ struct Campaign {
         var note = ""
         let canShrink = isShrinking && !isTraced && report.failure?.property != Property.notReproducible.rawValue
         if canShrink {
-            print("seed \(request.seed) fails (\(report.failure?.property ?? "")): making it smaller ...")
+            print("seed \(request.seed) fails (\(report.failure?.property ?? "")); minimizing ...")
             do {
                 let crew = crew
                 let hand = crew.hire(isHashingFixed: true)
@@ -87,7 +87,7 @@ struct Campaign {
                 var shrinking = try Shrinking(request, report, attempts: Self.shrinkingRuns) { hand.carryOut($0) }
                 (request.settings, report) = try shrinking.smallest()
             } catch {
-                note = "it could not be made smaller: \(error)"
+                note = "cannot minimize the run: \(error)"
             }
         }
         print(Texts.failure(report, request, original: original))
@@ -112,7 +112,8 @@ final class Progress: Sendable {
             last = now
             let rate = Double(done) / max(0.001, now.timeIntervalSince(began))
             let rest = Int(Double(total - done) / max(rate, 0.001))
-            let line = "\(done) of \(total) seeds, \(Texts.number(rate)) a second, \(rest) s to go, \(failures) failing"
+            let line =
+                "\(done) of \(total) seeds, \(Texts.number(rate)) per second, \(rest)s remaining, \(failures) failing"
             FileHandle.standardOutput.write(Data("\r\(line)\u{1B}[K".utf8))
         }
     }

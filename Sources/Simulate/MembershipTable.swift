@@ -4,7 +4,7 @@ import ApusSimulation
 /// Failure detection alone, in clusters of several sizes: see `MembershipExperiment`.
 struct MembershipTable {
     func print() {
-        Swift.print("false deaths of healthy members in 1,000 node-hours (5 to 10 members)")
+        Swift.print("healthy members falsely declared dead in 1,000 node-hours (5 to 10 members)")
         for loss in [0.0, 0.1] {
             var parameters = MembershipExperiment.Parameters()
             parameters.nodeHours = 1000
@@ -50,7 +50,7 @@ struct MembershipTable {
         func text(_ share: Double) -> String {
             MembershipExperiment.Report.quantile(share, of: report.allKnown).map { "\($0.milliseconds) ms" } ?? "never"
         }
-        let missed = report.undetected > 0 ? ", \(report.undetected) unnoticed" : ""
+        let missed = report.undetected > 0 ? ", \(report.undetected) undetected" : ""
         return "\(text(0.5)), \(text(1))\(missed)"
     }
 }

@@ -7,52 +7,50 @@ import Foundation
 struct Simulate: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "scripts/simulate",
-        abstract: "Runs whole clusters in one process, on a virtual clock, with faults that are drawn from a seed.",
+        abstract: "Run whole clusters in one process, on a virtual clock, with faults chosen by a seed.",
         discussion: """
-            Each seed is one run: a cluster of 2 to 7 nodes that works for some minutes of virtual time while processes are \
-            killed and stopped, networks fall apart, disks fail and clocks jump; then all is healed, and it has to be well \
-            again. Every invariant of the design is checked all the time. A failure prints the seed, what was drawn, \
-            the few faults that matter, and the command that repeats it.
-
-            Anything that is drawn can be forced: nodes=3 sync=never crash=0. `--options` lists what there is.
-
-            Exits with 0 if nothing was found, with 1 if something was.
+            Each seed determines one run: a cluster of 2 to 7 nodes works for several minutes of virtual time \
+            while processes are killed and paused, networks are partitioned, disks fail and clocks jump. Then all \
+            faults are healed, and the cluster must recover. Invariants are checked throughout. A failure prints \
+            its seed, its parameters, the minimal set of faults that causes it, and the command that reproduces \
+            it.\n\nYou can override any randomized parameter, as in nodes=3 sync=never crash=0. `--options` lists \
+            the parameters.\n\nThe exit code is 0 if no invariant was violated, and 1 otherwise.
             """)
 
-    @Option(help: "How many seeds.")
+    @Option(help: "The number of seeds.")
     var seeds = 100
 
     @Option(help: "The first seed.")
     var from: UInt64 = 1
 
-    @Option(help: "Only this seed.")
+    @Option(help: "Run only this seed.")
     var seed: UInt64?
 
-    @Flag(help: "Tell every event. With --seed.")
+    @Flag(help: "Print every event. Requires --seed.")
     var trace = false
 
-    @Option(help: "Virtual minutes of each run: 6 unless given.")
+    @Option(help: "Virtual minutes per run. The default is 6.")
     var minutes: Double?
 
-    @Option(help: "Runs at a time: as many as there are cores unless given.")
+    @Option(help: "The number of parallel runs. The default is one per CPU core.")
     var jobs: Int?
 
-    @Flag(help: "Plant known bugs, one at a time, and fail unless each is found. Needs a build that has them.")
+    @Flag(help: "Inject known bugs one at a time, and fail unless each is found. Requires a build that contains them.")
     var mutants = false
 
-    @Option(help: "With --mutants: only these, separated by commas.")
+    @Option(help: "With --mutants, inject only these bugs (comma-separated).")
     var only: String?
 
-    @Flag(help: "Do not make failing runs smaller.")
+    @Flag(help: "Do not minimize failing runs.")
     var noShrink = false
 
-    @Option(help: "Stop after so many failing seeds.")
+    @Option(help: "Stop after this many failing seeds.")
     var maxFailures = 5
 
-    @Flag(help: "List the options that are drawn.")
+    @Flag(help: "List the randomized parameters.")
     var options = false
 
-    @Flag(help: "Measure failure detection instead: false deaths, and the time until all know of a death.")
+    @Flag(help: "Measure failure detection instead: false positives, and the time until all nodes detect a failure.")
     var membership = false
 
     @Flag(help: "Compare random client actions with the reference model of tasks and workflows instead. Uses one core.")
@@ -61,31 +59,31 @@ struct Simulate: ParsableCommand {
     @Flag(help: .hidden)
     var worker = false
 
-    @Argument(help: "Options to be forced: name=value.")
+    @Argument(help: "Parameters to override, as name=value.")
     var settings: [String] = []
 
     mutating func validate() throws {
-        guard seeds > 0 else { throw ValidationError("--seeds: at least 1") }
-        guard jobs ?? 1 > 0 else { throw ValidationError("--jobs: at least 1") }
+        guard seeds > 0 else { throw ValidationError("--seeds must be at least 1") }
+        guard jobs ?? 1 > 0 else { throw ValidationError("--jobs must be at least 1") }
         guard !trace || seed != nil else {
-            throw ValidationError("--trace: give a --seed as well, or it is too much to read")
+            throw ValidationError("--trace requires --seed")
         }
         if let minutes {
-            guard minutes >= 0.4, minutes <= 600 else { throw ValidationError("--minutes: between 0.4 and 600") }
+            guard minutes >= 0.4, minutes <= 600 else { throw ValidationError("--minutes must be between 0.4 and 600") }
             settings.append("seconds=\(Int(minutes * 60))")
         }
         do {
             _ = try PlanSettings(settings)
         } catch {
-            throw ValidationError("\(error); --options lists what there is")
+            throw ValidationError("\(error); --options lists the parameters")
         }
         guard mutants, !worker, !model else { return }
         if SimulationRequest.bugs.isEmpty {
-            throw ValidationError("--mutants: this build has no planted bugs; scripts/simulate makes one that has")
+            throw ValidationError("--mutants requires a build with planted bugs; use scripts/simulate to create one")
         }
         if let unknown = wanted.first(where: { !SimulationRequest.bugs.contains($0) }) {
             throw ValidationError(
-                "--only: there is no bug \"\(unknown)\"; there are " + SimulationRequest.bugs.joined(separator: ", "))
+                "--only: unknown bug \"\(unknown)\"; choose from " + SimulationRequest.bugs.joined(separator: ", "))
         }
     }
 

@@ -47,21 +47,23 @@ struct Summary: Sendable {
         ]
         lines.append("traces: \(String(traces, radix: 16))")
         let all = faults.values.reduce(0, +)
-        lines.append("faults: \(all), \(spared) of them made milder, since they would have destroyed the last copy")
+        lines.append(
+            "faults: \(all), of which \(spared) were weakened because they would have destroyed the last replica")
         lines += Texts.columns(faults)
-        lines.append("what happened:")
+        lines.append("events:")
         lines += Texts.columns(counts)
-        lines.append("attempts made again though they had not failed, by cause:")
+        lines.append("attempts repeated although they had not failed, by cause:")
         lines += duplicates.isEmpty ? ["  none"] : Texts.columns(duplicates)
         if !health.isEmpty {
             let sorted = health.sorted()
             lines.append(
-                "well again after healing: median \(Texts.number(sorted[sorted.count / 2])) s, 99 % "
-                    + "\(Texts.number(sorted[sorted.count * 99 / 100])) s, worst \(Texts.number(sorted[sorted.count - 1])) s; "
-                    + "longest time without an accepted task while there were faults: \(Texts.number(worstGap.seconds)) s (seed "
-                    + "\(worstGap.seed))")
+                "recovery after healing: median \(Texts.number(sorted[sorted.count / 2])) s, p99 "
+                    + "\(Texts.number(sorted[sorted.count * 99 / 100])) s, worst "
+                    + "\(Texts.number(sorted[sorted.count - 1])) s; longest time without an accepted task during "
+                    + "faults: \(Texts.number(worstGap.seconds)) s (seed \(worstGap.seed))")
         }
-        lines.append("\(repeats) seeds ran twice, with sets in another order, and were compared event by event")
+        lines.append(
+            "\(repeats) seeds ran twice, with a different set iteration order, and were compared event by event")
         if failed.isEmpty {
             lines.append("no violation")
         } else {

@@ -33,8 +33,8 @@ import Testing
         ([0, 0, 0, 7, 3, 0, 1, 0, 0, 0, 1], .unexpected(.request)),
         ([0, 0, 0, 7, 4, 0, 1, 0, 0, 0, 1], .unexpected(.response)),
         ([0, 0, 0, 7, 2, 0, 0, 0, 0, 0, 0], .unexpected(.goodbye)),
-        ([0, 0, 0, 7, 1, 0, 0, 0, 0, 0, 0], .malformedHello("truncated")),
-        ([0, 0, 0, 11, 1, 0, 0, 0, 0, 0, 0, 1, 2, 3, 4], .malformedHello("invalid(\"magic\")")),
+        ([0, 0, 0, 7, 1, 0, 0, 0, 0, 0, 0], .malformedHello("truncated data")),
+        ([0, 0, 0, 11, 1, 0, 0, 0, 0, 0, 0, 1, 2, 3, 4], .malformedHello("invalid magic")),
         ([0, 0, 4, 1], .frameLength(1025)),
     ]
 

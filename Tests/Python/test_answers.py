@@ -174,7 +174,7 @@ def test_a_large_result_that_cannot_be_fetched_is_no_none(run):
         assert program.code() == 0, program.output
     assert program.output.splitlines() == [
         "x", "Unavailable task 1 is completed, but the nodes that store its result do not respond: ['node-1']",
-        "TaskFailed task 1 is completed: result_lost: no node has its result of 100000 bytes any more", "None"]
+        "TaskFailed task 1 is completed: result_lost: its result (100000 bytes) is no longer stored on any node", "None"]
 
 
 def test_how_long_a_key_is_kept(run):

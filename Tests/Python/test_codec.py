@@ -168,7 +168,7 @@ def test_a_worker_that_cannot_decode_leaves_the_task_to_another(shop, has_anothe
     shop.advance(minutes=2)
     assert encoded.result() == "ENCODED"
     apus.codec._installed_codec = wrong
-    with pytest.raises(apus.Undecodable, match="another codec or key" if has_another else "no codec"):
+    with pytest.raises(apus.Undecodable, match="a different codec or key" if has_another else "no codec"):
         encoded.result()
     assert shop.client.result(shop.client.submit("after", depends_on=[encoded])) == "not asked"
 

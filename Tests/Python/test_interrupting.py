@@ -78,7 +78,7 @@ def test_it_says_what_it_does(run, node):
     program.says("the schedule of go_wrong is not declared")
     (name,) = (worker["name"] for worker in node.ask("GET", "/api/workers")["workers"] if worker["name"] in program.output)
     program.process.send_signal(signal.SIGINT)
-    assert program.code(10) == 0 and "takes no more tasks and stops within 5 s" in program.output, program.output
+    assert program.code(10) == 0 and "running tasks have 5 s to finish" in program.output, program.output
     # It has said goodbye.
     assert name not in [worker["name"] for worker in node.ask("GET", "/api/workers")["workers"]]
 

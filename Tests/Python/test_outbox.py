@@ -181,7 +181,7 @@ def test_rejected_rows_stay_and_block_no_other_row(shop):
         shop.add(cursor, 5, idempotency_key=shop.queue)
     assert shop.relay.drain() == 7
     problems = [problem for (problem,) in shop.sql("SELECT problem FROM apus_outbox WHERE is_refused AND tries = 1 ORDER BY id")]
-    words = ["/priority", "Apus-Declared", "not a value", "JSON object", "JSON object", "column", "another request"]
+    words = ["/priority", "Apus-Declared", "expected a JSON value", "JSON object", "JSON object", "column", "different request"]
     assert len(problems) == 7 and all(word in problem for word, problem in zip(words, problems)), problems
 
     shop.sql("""UPDATE apus_outbox SET task = replace(task, '"priority":11', '"priority":10')""")
@@ -328,7 +328,7 @@ def test_the_command_says_what_is_wrong(node, postgres, tmp_path):
         apus.Relay(f"sqlite:{tmp_path}/misspelt.db", node.url).drain()
     code, said = command(address, "--once", "--node", node.url)
     assert code == 75 and "--create" in said and "Traceback" not in said, said
-    assert command("--create", "--once", APUS_DATABASE=address, APUS_URL=node.url) == (0, "rows that are left: 0\n")
+    assert command("--create", "--once", APUS_DATABASE=address, APUS_URL=node.url) == (0, "rows remaining: 0\n")
     with psycopg.connect(address) as connection:
         apus.Client(node.url).submit_in(connection, "noop", priority=11)
     code, said = command(address, "--create", "--retry", "--once", "--node", node.url)
@@ -422,7 +422,7 @@ def test_kills_of_program_relays_and_node_leave_as_many_tasks_as_commits(postgre
         assert programs["program"].code(300) == 0, programs["program"].output
         until(lambda: not one("SELECT count(*) FROM apus_outbox"), "all rows are sent", 120)
         for name in ("relay 1", "relay 2"):
-            programs[name].says("serves apus_outbox")
+            programs[name].says("relay started")
             programs[name].process.send_signal(signal.SIGTERM)
             assert programs[name].code() == 0, programs[name].output
 

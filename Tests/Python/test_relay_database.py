@@ -167,7 +167,7 @@ def test_stop_interrupts_a_query_on_a_connection_from_a_function(outbox, forward
 def test_sigterm_ends_a_relay_that_is_stuck_connecting(outbox, forwarder, start_relay):
     forwarder.silences_new_connections = True
     relay = start_relay("psycopg2", f"{forwarder.url(outbox.url)}&connect_timeout=3600")
-    relay.says("serves apus_outbox")
+    relay.says("relay started")
     until(lambda: forwarder.has_dropped_data, "the relay waits for a response")
     relay.process.send_signal(signal.SIGTERM)
     assert relay.code(30) == 0, relay.output

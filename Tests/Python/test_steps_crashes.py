@@ -158,4 +158,4 @@ def test_a_token_with_patterns_can_save_small_results_only(serve, node, counter,
     small, large = (node.ended(node.submit("one_step", {"url": counter.url, "size": size}, queue="shop")) for size in (2000, 5000))
     worker.kill()
     assert (small["result"], large["status"], large["attempt"], large["error"]["type"]) == (2000, "failed", 1, "step_storage_refused")
-    assert "step 'only'" in large["error"]["message"] and "token without patterns" in large["error"]["message"]
+    assert "step 'only'" in large["error"]["message"] and "token that is not restricted" in large["error"]["message"]

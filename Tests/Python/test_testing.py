@@ -61,7 +61,7 @@ def test_time_stands_still_until_the_test_moves_it(cluster):
 def test_who_waits_in_vain_hears_of_it_at_once(cluster):
     task = memory_pay.with_options(delay=datetime.timedelta(minutes=5)).submit(7)
     begin = time.monotonic()
-    with pytest.raises(TimeoutError, match=r"still scheduled after 60 s: .* The time stands still: advance\(\) moves it"):
+    with pytest.raises(TimeoutError, match=r"still scheduled after 60 s: .* The test clock does not move by itself; call advance\(\)"):
         task.result()
     assert time.monotonic() - begin < 10
     cluster.advance(minutes=5)

@@ -178,7 +178,7 @@ def test_what_cannot_succeed_ends(cluster):
 
 def test_an_attempt_has_a_time(cluster):
     told = ended(cluster, cluster.client.submit("both_note", {"sleep": 60}, timeout=0.2, max_retries=0))
-    cause = "the attempt took longer than its 0.2 s"
+    cause = "the attempt timed out after 0.2s"
     assert told["error"].items() >= {"type": "timeout", "message": cause, "cause": cause, "retryable": True}.items()
 
 
@@ -188,7 +188,7 @@ def test_a_key_stands_for_one_task(cluster):
 
     first = submit(1)
     assert submit(1) == first
-    with pytest.raises(apus.Refused, match=f"used for another request: task {first}") as refused:
+    with pytest.raises(apus.Refused, match=rf"used for a different request \(task {first}") as refused:
         submit(2)
     assert refused.value.status == 422
     once = cluster.client.submit("noop", idempotency_key="short", idempotency_window=0.5)
@@ -249,7 +249,7 @@ def test_cancelled_tasks_stop(cluster):
     waits = cluster.client.submit("both_note", 1, delay=600)
     cluster.client.cancel(waits)
     assert ended(cluster, waits)["status"] == "cancelled"
-    with pytest.raises(apus.Refused, match="nothing is left to cancel"):
+    with pytest.raises(apus.Refused, match="cannot be cancelled"):
         cluster.client.cancel(waits)
     assert ended(cluster, cluster.client.submit("both_note", {"cancel": True}))["status"] == "cancelled"
 
@@ -338,7 +338,8 @@ def test_wrong_requests_name_the_field(cluster):
         cluster.client.submit("both_note", prioritty=3, queue="Mail")
     assert refused.value.status == 422
     assert json.dumps(refused.value.problem["errors"]) == json.dumps([
-        {"pointer": "/prioritty", "detail": 'unknown field "prioritty", did you mean "priority"?'},
-        {"pointer": "/queue", "detail": 'must match [a-z0-9][a-z0-9._-]{0,62}, got "Mail"'}])
-    with pytest.raises(apus.Refused, match='no node has a handler for "both_notes", did you mean "both_note"?'):
+        {"pointer": "/prioritty", "detail": 'is not a known field; did you mean "priority"?'},
+        {"pointer": "/queue", "detail": 'must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or '
+             'digit, got "Mail"'}])
+    with pytest.raises(apus.Refused, match='unknown task type "both_notes"; did you mean "both_note"?'):
         cluster.client.submit("both_notes")

@@ -86,7 +86,7 @@ def rotate(photo: str) -> None: pass
         (other, 78, "the queue 'images' has different limits at 'rotate' than elsewhere"),
         ("import nothing_like_it", 78, "No module named 'nothing_like_it'"),
         ("import apus\n@apus.task\ndef f(n: 'Missing'): pass", 78, "f: an annotation cannot be resolved at run time: name 'Missing'"),
-        ("x = 1", 78, "no function has @apus.task"), (SHOP, 75, "no node responds: 127.0.0.1:1"),
+        ("x = 1", 78, "no function has @apus.task"), (SHOP, 75, "the cluster is unavailable: 127.0.0.1:1"),
     ]:
         said = declare(tmp_path, source, "--timeout", "0.1")
         assert said[0] == code and message in said[1], said
@@ -120,9 +120,9 @@ def test_two_projects_with_one_name(tmp_path, node):
     one, other = "import apus\n@apus.task\ndef one(): pass", "import apus\n@apus.task\ndef other(): pass"
     for module in ("tasks", "tasks.py"):
         code, said = declare(tmp_path, one, url=node.url, file="tasks.py", module=module)
-        assert code == 2 and "is in no package" in said and "--app shop" in said, said
+        assert code == 2 and "is not in a package" in said and "--app shop" in said, said
     code, said = declare(tmp_path, one, url=node.url, file="tasks.py", module="tasks", command="check")
-    assert code == 0 and "--app NAME is needed" in said, said
+    assert code == 0 and "pass --app NAME" in said, said
     assert declare(tmp_path, one, "--app", "mine", url=node.url, file="tasks.py", module="tasks")[0] == 0
     assert declare(tmp_path, one, url=node.url, file="bank/one.py", module="bank.one")[0] == 0
     code, said = declare(tmp_path, other, url=node.url, file="bank/other.py", module="bank.other")

@@ -25,7 +25,7 @@ def test_a_function_never_runs_whose_type_is_of_nodes():
     def send_email(to: str) -> None: ...
     def resize(photo: str) -> None: ...
 
-    with pytest.raises(ValueError, match=r"'send_email' themselves.*would not get them: .*task_type=\"test_typed_names\.send_email\""):
+    with pytest.raises(ValueError, match=r"'send_email' is a built-in.*would never be called: .*task_type=\"test_typed_names\.send_email\""):
         registry.task(send_email)
     with pytest.raises(ValueError, match="nodes run tasks of type 'image' themselves"):
         registry.task(former=("image",))(resize)

@@ -117,7 +117,7 @@ def test_calls_with_one_key_are_one_task(cluster):
     first, other = flow_sync.submit(key, "first"), flow_sync.submit(key + 1)
     assert flow_sync.with_options(delay=0).submit(key, note="latest") == first != other and first.result() == "latest"
     other.cancel()
-    with pytest.raises(TypeError, match="has one parameter, a list"):
+    with pytest.raises(TypeError, match="exactly one parameter, a list"):
         flow_sync.with_options(unique={"key": "k", "on_repeat": "append"}).call(1)
 
 
@@ -164,7 +164,7 @@ def test_what_cannot_be_waited_for_is_said_at_its_line():
     apus.Later(31_536_000, signal=[f"{n:200}" for n in range(100)])
     with pytest.raises(TypeError, match=r"raise apus.Later\(seconds\)"):
         apus.current.wait(seconds=5)
-    with pytest.raises(RuntimeError, match="no task runs here"):
+    with pytest.raises(RuntimeError, match="cannot wait outside a task"):
         flow_first(["a"])
 
 
@@ -176,7 +176,7 @@ def test_both_clients_answer_tasks_and_move_files(cluster, tmp_path):
     assert (client.task(id)["result"]["name"], client.task(id)["result"]["content_type"]) == (file.name, "application/json")
     with pytest.raises(apus.Refused, match="12000000 bytes"):
         client.upload(bytes(12_000_001))
-    with pytest.raises(apus.Refused, match="there is no file"):
+    with pytest.raises(apus.Refused, match="file .* not found"):
         client.download(client.submit("noop"))
 
     async def main():
@@ -207,7 +207,7 @@ def test_steps_signals_and_approvals_are_arguments(cluster):
     handle = order.submit()
     assert handle[nested].result()[2]["results"] == {"seven": 7} and handle.status() == "running"
     cluster.client.signal(signal, "Bern")
-    until(lambda: "somebody" in cluster.client.call("GET", f"/api/tasks/{handle[boss].id}/why")["detail"], "it is at its turn")
+    until(lambda: "Waiting for approval" in cluster.client.call("GET", f"/api/tasks/{handle[boss].id}/why")["detail"], "the step awaits approval")
     cluster.client.complete(handle["boss"], "12.50")
     assert handle.wait() == "completed" and handle[ship].result() == ["12.50", [2, 1], "Bern"] and calls == [0]
     assert order.submit() == handle and calls == [0]
@@ -298,7 +298,7 @@ def test_what_nodes_would_refuse_late_is_refused_before_anything_is_sent(monkeyp
 
     assert len(build(1000, undo="noop")[0].body["tasks"]) == 1000
     assert [len(part["tasks"]) for part in build(2000)[0]._requests()] == [999, 1000, 1]
-    for flow, said in ((build(1001, undo="noop")[0], "may have 999 such"), (build(2001)[0], "2000 steps"), (build(1001)[0], "one request")):
+    for flow, said in ((build(1001, undo="noop")[0], "limited to 999 such"), (build(2001)[0], "2000 steps"), (build(1001)[0], "one request")):
         with pytest.raises(ValueError, match=said):
             flow.body  # noqa: B018
     flow, steps = build(102)
@@ -306,7 +306,7 @@ def test_what_nodes_would_refuse_late_is_refused_before_anything_is_sent(monkeyp
     for after, said in ((steps[::-1], "in the order"), (steps, "another group"), (build(1)[1], "another workflow")):
         with pytest.raises(ValueError, match=said):
             flow.add("noop", after=after)
-    with pytest.raises(TypeError, match="add the call to its workflow"):
+    with pytest.raises(TypeError, match="add the call to that workflow"):
         flow_pack.call(steps[0]).body  # noqa: B018
 
 

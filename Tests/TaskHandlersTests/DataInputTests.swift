@@ -60,7 +60,7 @@ import Testing
         (#"[{"a":"1/2/2026"},{"a":"3/4/2026"}]"#, "", #""dates": "dmy" or"#),
         (#"[{"a":9},{"a":"100"},{"a":"n/a"}]"#, "", #""missing": ["n/a"]"#),
         (#"[{"a":"1.234","b":"2,5"},{"a":"9","b":"1,5"}]"#, "", #""decimal""#),
-        (#"[{"a":"x"}]"#, #""types":{"a":"number"}"#, #""x" in row 1"#),
+        (#"[{"a":"x"}]"#, #""types":{"a":"number"}"#, #"row 1 has "x""#),
         (#"[{"a":1}]"#, #""types":{"b":"number"}"#, #"payload.input.types refers to unknown column "b""#),
         (#"{"data":[{"a":1}]}"#, "", #"set "record_path": "data""#),
         (#"{"n":1,"result":{"items":[{"a":1}]}}"#, #""record_path":"items""#, #"set "record_path": "result.items""#),

@@ -108,7 +108,7 @@ import Testing
     }
 
     @Test(arguments: [
-        ("{\"input\":{\"format\":\"csv\",\"text\":\"a,b\\n1\\n\"}}", "the record on line 2 has 1 fields, expected 2"),
+        ("{\"input\":{\"format\":\"csv\",\"text\":\"a,b\\n1\\n\"}}", "the record on line 2 has 1 field, expected 2"),
         (
             "{\"input\":{\"format\":\"csv\",\"text\":\"a\\n\\\"x\\ny\\\"\\n\\\"b\"}}",
             "line 4 has an unclosed quote"

@@ -79,8 +79,8 @@ import Testing
 
     @Test(arguments: [
         ("Sales 2024\nname,age\nAnn,30\n", "skip_lines"), ("Sales 2024,,\nname,age,town\nAnn,30,Ulm\n", "skip_lines"),
-        ("day,visitors\nMon,9\nTue,120\nWed,n/a\n", "\"n/a\" in row 3"), ("name,age\nAnn\n", "line 2 has 1 fields"),
-        ("a,b\n1\u{0},2\n", "number 0"),
+        ("day,visitors\nMon,9\nTue,120\nWed,n/a\n", "\"n/a\" in row 3"), ("name,age\nAnn\n", "line 2 has 1 field,"),
+        ("a,b\n1\u{0},2\n", "a NUL character"),
     ])
     func theCauseIsNamed(text: String, cause: String) async throws {
         let column = text.contains("visitors") ? "visitors" : "age"

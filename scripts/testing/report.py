@@ -7,7 +7,7 @@ from runner import NOT_RUN, Result, Runner
 
 SLOWEST_COUNT = 10
 ERROR_LINE = re.compile(r"error:|✘|↳|recorded an issue|Fatal|Sanitizer|^E  |^FAILED|^ERROR|^VIOLATIONS")
-NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|well again|no violation).*", re.MULTILINE)
+NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|no violation).*", re.MULTILINE)
 SWIFT_DURATION = re.compile(r"Test (?!run |case )(?P<name>\S+).* (?:passed|failed) after (?P<seconds>[\d.]+) seconds")
 PYTEST_DURATION = re.compile(r"^(?P<seconds>[\d.]+)s (?:call|setup) +\S+?::(?P<name>.+)", re.MULTILINE)
 TEST_COUNT = re.compile(r"Test run with (\d+) test|^=*\s?(?:\d+ failed, )?(\d+) passed", re.MULTILINE)

@@ -124,9 +124,10 @@ struct CSVTable: RowSource {
         let isShort = reader.fieldCount < names.count
         guard isShort ? !format.fills : !reader.isBlank(from: names.count) else { return }
         let cure = isShort ? ", \"fill\": true to allow short rows" : ""
+        let fields = reader.fieldCount == 1 ? "1 field" : "\(reader.fieldCount) fields"
         throw reader.failure(
-            "has \(reader.fieldCount) fields, expected \(names.count); set \"skip_lines\" if a title "
-                + "precedes the header\(cure), or \"skip_footer\" if notes follow the table"
+            "has \(fields), expected \(names.count); set \"skip_lines\" if a title precedes the header\(cure), "
+                + "or \"skip_footer\" if notes follow the table"
         )
     }
 
