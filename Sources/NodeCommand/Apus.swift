@@ -69,7 +69,7 @@ struct Apus: AsyncParsableCommand {
         do {
             return try parseAsRoot(arguments)
         } catch {
-            if exitCode(for: error) != .success, let failure = path.misplacedOptions { throw failure }
+            if exitCode(for: error) != .success, let failure = path.commonMistake { throw failure }
             throw error
         }
     }

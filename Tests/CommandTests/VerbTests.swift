@@ -20,6 +20,10 @@ import Testing
             "`apus queue` has no subcommand `show`; did you mean `get`?\nSubcommands: list, get, set, pause, resume"
         ),
         ("queues mail", "`apus queues` has no subcommand `mail`\nSubcommands: list, get, set, pause, resume"),
+        (
+            "pause mail",
+            "`apus pause` takes a local node, such as 2 or node-2; for a queue, run `apus queues pause mail`"
+        ),
         ("--node http://a status", "options must follow the command; put `--node` after `apus status`"),
         ("queues --json pause mail", "options must follow the command; put `--json` after `apus queues pause`"),
     ])

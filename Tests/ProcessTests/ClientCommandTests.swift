@@ -193,7 +193,7 @@ extension ProcessTests {
                 #expect(try await apus("cancel \(id.prefix(8))", code: 1).contains("the last 8 characters"))
 
                 // Without a quorum there is no failover, so the tasks of these nodes stay unreachable.
-                for node in apus.cluster.nodes.dropFirst() { try await node.kill() }
+                for node in apus.cluster.nodes.dropFirst() { try node.signal(SIGSTOP) }
                 #expect(try await apus("cancel \(short)", code: 1).contains("cannot resolve short ID"))
             }
         }

@@ -29,8 +29,20 @@ package struct CommandPath {
         }
     }
 
-    /// The error for a command line that failed to parse because it has options before its subcommand, if it has any.
-    package var misplacedOptions: CommandFailure? {
+    /// A better error for a command line that failed to parse, if it has one of the common mistakes.
+    package var commonMistake: CommandFailure? { misplacedOptions ?? queueInPlaceOfNode }
+
+    /// `pause` and `resume` signal local nodes, but are easily mistaken for the queue commands.
+    private var queueInPlaceOfNode: CommandFailure? {
+        guard words == ["pause"] || words == ["resume"], let name = rest.first, !name.hasPrefix("-"),
+            LocalNodeIndex(argument: name) == nil
+        else { return nil }
+        return CommandFailure(
+            "`\(prefix)` takes a local node, such as 2 or node-2; for a queue, run `\(calledAs) queues \(words[0]) \(name)`",
+            code: 64)
+    }
+
+    private var misplacedOptions: CommandFailure? {
         guard let option = rest.first, let name = rest.first(where: { subcommand(named: $0) != nil }) else {
             return nil
         }

@@ -44,6 +44,7 @@ extension ProblemDocument {
             "retry/jitter": ["--backoff-jitter"], "unique/key": ["--unique"], "unique/on_repeat": ["--on-repeat"],
             "expires_in": ["--expires"], "idempotency_key": ["--key"],
         ]
-        return (renamed[field] ?? []) + ["--" + field.replacing("_", with: "-").replacing("/", with: "-")]
+        // `queues set` takes the field itself, as FIELD=VALUE.
+        return (renamed[field] ?? []) + ["--" + field.replacing("_", with: "-").replacing("/", with: "-"), field]
     }
 }

@@ -251,6 +251,9 @@ extension DeadLetters {
                 .post, "/api/dead-letters/\(action)", body: filter.body, limit: .seconds(20),
                 as: DeadLetterChangeDocument.self)
             var lines = ["\(action == "retry" ? "Retried" : "Purged") \(counted(change.count, "dead letter"))."]
+            if let id, change.count + change.left + (change.rejected ?? 0) == 0, change.missing.isEmpty {
+                lines.append("No dead letter matches \(id), as an error group or as a short ID.")
+            }
             if change.left > 0 {
                 lines.append("Skipped \(change.left) because the cluster is full or busy. Run the command again later.")
             }

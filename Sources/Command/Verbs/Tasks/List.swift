@@ -31,11 +31,12 @@ struct List: AsyncParsableCommand {
         let now = Date.now.timeIntervalSince1970
         table.rows = page.tasks.map { task in
             let seconds = now - Double(task.createdAt.milliseconds) / 1000
+            let reason = awaitingApproval ? "awaiting approval" : task.waiting.flatMap { WaitReason(name: $0)?.words }
             return [
                 Table.Cell(task.id.description), Table.Cell(statusText(task.status), TaskReport.colour(task.status)),
                 Table.Cell(clipped(task.taskType, 20)), Table.Cell(clipped(task.queue, 16)), Table.Cell(task.priority),
                 Table.Cell(clipped(task.worker ?? "", 16)), Table.Cell(age(seconds)),
-                Table.Cell(task.waiting.flatMap { WaitReason(name: $0)?.words } ?? clipped(task.error?.line ?? "", 24)),
+                Table.Cell(reason ?? clipped(task.error?.line ?? "", 24)),
             ]
         }
         let rows = table.lines(width: Terminal.output.columns ?? 140, terminal: .output)

@@ -37,9 +37,11 @@ struct Why: AsyncParsableCommand {
         if blocker.kind == "task" {
             subject = blocker.id.map { "task \($0)" } ?? "a task that this token cannot read"
             details = [blocker.name.map { "step \($0)" }, blocker.taskType, blocker.status.map { statusText($0) }]
+        } else if blocker.kind == "limit", name == "queue_paused" {
+            (subject, details) = ("queue \(blocker.queue ?? "")", ["paused"])
         } else if blocker.kind == "limit" {
             let limits = [
-                "queue_paused": "paused queue", "type_limit": "per-node concurrency limit",
+                "type_limit": "per-node concurrency limit",
                 "concurrency": "concurrency limit", "breaker_open": "circuit breaker",
             ]
             subject = limits[name] ?? name.replacing("_", with: " ")
