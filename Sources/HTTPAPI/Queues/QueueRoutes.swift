@@ -83,10 +83,15 @@ extension Schemas {
     static let retry: JSONValue = [
         "type": ["object", "null"], "additionalProperties": false,
         "properties": [
-            "backoff": nullable(words(RetryPolicy.Backoff.allCases.map(\.name))),
-            "base": seconds("Delay before the first retry, in seconds.", upTo: APILimits.retryRestSeconds),
-            "max": seconds("Maximum delay between retries, in seconds.", upTo: APILimits.retryRestSeconds),
-            "jitter": ["type": ["number", "null"], "minimum": 0, "maximum": 1],
+            "backoff": described(
+                nullable(words(RetryPolicy.Backoff.allCases.map(\.name))),
+                "How the delay grows. `exponential` (default) doubles it, `linear` adds `base`, `fixed` always waits `base`, and `none` retries immediately."),
+            "base": seconds("Delay before the first retry, in seconds. Defaults to 1.", upTo: APILimits.retryRestSeconds),
+            "max": seconds("Maximum delay between retries, in seconds. Defaults to 3600.", upTo: APILimits.retryRestSeconds),
+            "jitter": [
+                "type": ["number", "null"], "minimum": 0, "maximum": 1,
+                "description": "The fraction by which each delay varies at random. Defaults to 0.2.",
+            ],
         ],
     ]
 
@@ -154,7 +159,7 @@ extension Schemas {
                     "arrival_rate": described(number, "Tasks submitted per second."), "completion_rate": number,
                     "wait": described(times, "Seconds that tasks waited for their first attempt."),
                     "run": described(times, "Run time of completed and failed attempts, in seconds."),
-                ]), "Statistics for the last minute. Durations are accurate to 6%."),
+                ]), "Statistics for the last minute. Durations are accurate to 6.3%."),
             "waiting": described(
                 nullable(waitReasons), "Waiting tasks, counted by reason. Null if a node runs an older version."),
             "held_task_types": described(

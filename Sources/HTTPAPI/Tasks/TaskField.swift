@@ -73,29 +73,38 @@ extension Schemas {
         case .queue:
             [
                 "type": ["string", "null"], "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$", "default": .string(plain.queue),
+                "description": "The task's queue, which is created on first use.",
             ]
         case .maxRetries:
             [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.retries)),
                 "default": .integer(Int64(plain.retry.maxRetries)),
+                "description": "The number of attempts after the first. The queue or the declared task type can set a different default.",
             ]
         case .retry: retry
-        case .timeout: seconds("Time limit for each attempt, in seconds.", upTo: Limits.timeoutSeconds)
+        case .timeout: seconds("Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)
         case .delay: seconds("Seconds to wait before the task can start.", upTo: Limits.horizonSeconds)
         case .runAt:
             described(nullable(time), "The earliest time at which the task can start. An alternative to `delay`.")
         case .expiresIn:
-            seconds("The task expires if it has not started within this many seconds.", upTo: Limits.horizonSeconds)
+            seconds("Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.", upTo: Limits.horizonSeconds)
         case .expiresAt:
             described(
-                nullable(time), "The task expires if it has not started by this time. An alternative to `expires_in`.")
-        case .delivery: nullable(words(TaskSpec.Delivery.allCases.map(\.name)))
+                nullable(time), "The time after which no attempt starts, and the task expires. An alternative to `expires_in`.")
+        case .delivery:
+            described(
+                nullable(words(TaskSpec.Delivery.allCases.map(\.name))),
+                "With `at_least_once` (default), an interrupted task runs again. With `at_most_once`, a task that may have started is "
+                    + "never retried automatically.")
         case .resultTTL:
-            seconds("Seconds to keep the result or error after the task finishes.", upTo: Limits.horizonSeconds)
+            seconds("Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.", upTo: Limits.horizonSeconds)
         case .metadata:
             [
                 "type": ["object", "null"], "additionalProperties": string,
                 "maxProperties": .integer(Int64(Limits.metadataEntries)),
+                "description": .string(
+                    "Searchable labels that the handler can read: up to \(Limits.metadataEntries) strings of \(Limits.metadataValueBytes) bytes, "
+                        + "with keys of up to \(Limits.metadataKeyBytes) bytes."),
             ]
         case .idempotencyKey:
             described(

@@ -32,16 +32,17 @@ extension Schemas {
                 "type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$",
                 "description": "The worker's name. Each worker process must use a different name.",
             ],
-            "task_types": some(name, upTo: Limits.workerTypes),
-            "queues": nullable(
-                some(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesOfWorker)),
+            "task_types": described(some(name, upTo: Limits.workerTypes), "The task types that the worker handles."),
+            "queues": described(
+                nullable(some(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesOfWorker)),
+                "The queues to take tasks from. Defaults to all."),
             "max": [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.leasesOfWorker)),
                 "description":
-                    "Maximum number of leases to hold, including those in `holding`. Use 0 to renew leases without taking new tasks.",
+                    "Maximum number of leases to hold, including those in `holding`. Defaults to 1. Use 0 to renew leases without taking new tasks.",
             ],
             "wait": seconds("Seconds to wait for a task if none is ready.", upTo: Limits.waitSeconds),
-            "lease_seconds": silence,
+            "lease_seconds": silence.with("default", .integer(Int64(Limits.leaseSeconds))),
             "holding": described(
                 nullable(some(lease, upTo: Limits.leasesOfWorker)),
                 "All leases that the worker holds. Its other leases are released immediately. If omitted, none are released."
@@ -65,7 +66,7 @@ extension Schemas {
     static let leaseWait: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
-            "seconds": seconds("Resume the task after this many seconds at the latest.", upTo: Limits.horizonSeconds),
+            "seconds": seconds("Resume the task after this many seconds at the latest. Defaults to a year.", upTo: Limits.horizonSeconds),
             "signals": nullable(some(signalName, upTo: Limits.awaited)),
             "tasks": nullable(some(uuid, upTo: Limits.awaited)),
             "any": described(

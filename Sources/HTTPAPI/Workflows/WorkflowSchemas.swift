@@ -40,7 +40,7 @@ extension Schemas {
             "gather": policy,
             "compensate": described(
                 nullable(followUp),
-                "A task that undoes this step if the workflow fails after the step has "
+                "A task that undoes this step if the workflow fails or is cancelled after the step has "
                     + "completed. Compensations run in reverse order and receive the step's result."
             ),
         ])
@@ -48,10 +48,11 @@ extension Schemas {
     static let workflow: JSONValue = [
         "type": "object", "additionalProperties": false,
         "properties": [
-            "name": nullable(string),
+            "name": described(nullable(string), "A display name."),
             "tasks": [
                 "type": ["array", "null"], "minItems": 1, "maxItems": .integer(Int64(Limits.workflowTasks)),
                 "items": reference("WorkflowTask"),
+                "description": "The steps, which refer to each other by `ref`.",
             ],
             "chain": [
                 "type": ["array", "null"], "minItems": 1, "maxItems": .integer(Int64(Limits.workflowTasks)),
@@ -77,7 +78,7 @@ extension Schemas {
                 nullable(boolean), "More tasks will be added. The workflow stays open until a request sets `last`."),
             "on_success": described(nullable(followUp), "A task to submit when all steps have completed."),
             "on_failure": described(
-                nullable(followUp), "A task to submit when the workflow has failed, after its compensations."),
+                nullable(followUp), "A task to submit when the workflow has failed or was cancelled, after its compensations."),
             "always": described(
                 nullable(followUp), "A task to submit when the workflow finishes, whether or not it succeeded."),
             "callback_url": callbackURL,
