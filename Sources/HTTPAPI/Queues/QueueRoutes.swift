@@ -85,9 +85,12 @@ extension Schemas {
         "properties": [
             "backoff": described(
                 nullable(words(RetryPolicy.Backoff.allCases.map(\.name))),
-                "How the delay grows. `exponential` (default) doubles it, `linear` adds `base`, `fixed` always waits `base`, and `none` retries immediately."),
-            "base": seconds("Delay before the first retry, in seconds. Defaults to 1.", upTo: APILimits.retryRestSeconds),
-            "max": seconds("Maximum delay between retries, in seconds. Defaults to 3600.", upTo: APILimits.retryRestSeconds),
+                "How the delay grows. `exponential` (default) doubles it, `linear` adds `base`, `fixed` always waits `base`, and `none` retries immediately."
+            ),
+            "base": seconds(
+                "Delay before the first retry, in seconds. Defaults to 1.", upTo: APILimits.retryRestSeconds),
+            "max": seconds(
+                "Maximum delay between retries, in seconds. Defaults to 3600.", upTo: APILimits.retryRestSeconds),
             "jitter": [
                 "type": ["number", "null"], "minimum": 0, "maximum": 1,
                 "description": "The fraction by which each delay varies at random. Defaults to 0.2.",

@@ -79,7 +79,8 @@ extension Schemas {
             [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.retries)),
                 "default": .integer(Int64(plain.retry.maxRetries)),
-                "description": "The number of attempts after the first. The queue or the declared task type can set a different default.",
+                "description":
+                    "The number of attempts after the first. The queue or the declared task type can set a different default.",
             ]
         case .retry: retry
         case .timeout: seconds("Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)
@@ -87,17 +88,22 @@ extension Schemas {
         case .runAt:
             described(nullable(time), "The earliest time at which the task can start. An alternative to `delay`.")
         case .expiresIn:
-            seconds("Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.", upTo: Limits.horizonSeconds)
+            seconds(
+                "Seconds after which the task expires instead of starting another attempt, such as a retry or a resumed wait.",
+                upTo: Limits.horizonSeconds)
         case .expiresAt:
             described(
-                nullable(time), "The time after which no attempt starts, and the task expires. An alternative to `expires_in`.")
+                nullable(time),
+                "The time after which no attempt starts, and the task expires. An alternative to `expires_in`.")
         case .delivery:
             described(
                 nullable(words(TaskSpec.Delivery.allCases.map(\.name))),
                 "With `at_least_once` (default), an interrupted task runs again. With `at_most_once`, a task that may have started is "
                     + "never retried automatically.")
         case .resultTTL:
-            seconds("Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.", upTo: Limits.horizonSeconds)
+            seconds(
+                "Seconds to keep the task and its result after it finishes. Defaults to one day. Dead letters are kept longer.",
+                upTo: Limits.horizonSeconds)
         case .metadata:
             [
                 "type": ["object", "null"], "additionalProperties": string,

@@ -35,7 +35,8 @@ extension Schemas {
             "durability": object([
                 "level": described(
                     words(["replicated", "degraded", "local"]),
-                    "`replicated` if all replicas were written, `degraded` if fewer were, or `local` if the cluster is configured for one replica."),
+                    "`replicated` if all replicas were written, `degraded` if fewer were, or `local` if the cluster is configured for one replica."
+                ),
                 "holders": described(array(string), "The nodes that store the task, starting with the owner."),
             ]), "created_at": time,
             "taken_in": described(
@@ -59,12 +60,14 @@ extension Schemas {
         "id": uuid, "status": status, "node": described(nullable(string), "The node that owns the task."),
         "attempt": described(count, "The number of attempts started in the current run."),
         "run": described(count, "The run number, starting at 1. Each manual retry starts a new run."),
-        "interruptions": described(count, "Attempts that were interrupted, for example because their node or worker died."),
+        "interruptions": described(
+            count, "Attempts that were interrupted, for example because their node or worker died."),
         "created_at": time,
         "run_at": nullable(time), "started_at": nullable(time), "finished_at": nullable(time),
-        "expires_at": nullable(time), 
+        "expires_at": nullable(time),
         "worker": described(nullable(string), "The worker or node that is running or ran the latest attempt."),
-        "stolen_by": described(nullable(string), "The same as `worker` if the task ran outside the node that owns it; otherwise null."),
+        "stolen_by": described(
+            nullable(string), "The same as `worker` if the task ran outside the node that owns it; otherwise null."),
         "idempotency_key": nullable(string), "ordering_key": nullable(string),
         "schedule": described(nullable(string), "The schedule that created the task, if any."),
         "scheduled_for": described(nullable(time), "The scheduled time of the run that created the task."),
@@ -88,7 +91,10 @@ extension Schemas {
             nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
             "The webhook. `task_id` is the delivery task, which is created when this task finishes. `status` is the delivery "
                 + "task's status; it is null in lists and after either task has been evicted."),
-        "unique": object(["key": string, "on_repeat": string, "requests": described(count, "The number of submissions whose payloads the task has taken.")]),
+        "unique": object([
+            "key": string, "on_repeat": string,
+            "requests": described(count, "The number of submissions whose payloads the task has taken."),
+        ]),
         "awaited": described(
             array(parent),
             "The tasks and signals that the task's attempts have waited for. `status` is null until one finishes."),

@@ -10,7 +10,11 @@ extension Route {
         answer("complete", "Complete (approve) an apus.wait task.", body: "LeaseResult") { body throws(Problem) in
             .value(try LeaseParser.result(body))
         },
-        answer("fail", "Fail (reject) an apus.wait task. The error type defaults to `rejected`, and the failure is permanent.", body: "LeaseError") { body throws(Problem) in
+        answer(
+            "fail",
+            "Fail (reject) an apus.wait task. The error type defaults to `rejected`, and the failure is permanent.",
+            body: "LeaseError"
+        ) { body throws(Problem) in
             var failure = try LeaseParser.failure(body.isEmpty ? Array("{}".utf8) : body)
             if failure.type == "handler_error" { failure.type = "rejected" }
             return .failure(TaskFailure(type: failure.type, message: failure.message, isRetryable: false))

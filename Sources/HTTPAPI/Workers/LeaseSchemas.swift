@@ -34,7 +34,8 @@ extension Schemas {
             ],
             "task_types": described(some(name, upTo: Limits.workerTypes), "The task types that the worker handles."),
             "queues": described(
-                nullable(some(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesOfWorker)),
+                nullable(
+                    some(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"], upTo: Limits.queuesOfWorker)),
                 "The queues to take tasks from. Defaults to all."),
             "max": [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.leasesOfWorker)),
@@ -66,7 +67,9 @@ extension Schemas {
     static let leaseWait: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "properties": [
-            "seconds": seconds("Resume the task after this many seconds at the latest. Defaults to a year.", upTo: Limits.horizonSeconds),
+            "seconds": seconds(
+                "Resume the task after this many seconds at the latest. Defaults to a year.",
+                upTo: Limits.horizonSeconds),
             "signals": nullable(some(signalName, upTo: Limits.awaited)),
             "tasks": nullable(some(uuid, upTo: Limits.awaited)),
             "any": described(

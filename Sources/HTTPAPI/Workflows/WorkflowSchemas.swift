@@ -78,7 +78,8 @@ extension Schemas {
                 nullable(boolean), "More tasks will be added. The workflow stays open until a request sets `last`."),
             "on_success": described(nullable(followUp), "A task to submit when all steps have completed."),
             "on_failure": described(
-                nullable(followUp), "A task to submit when the workflow has failed or was cancelled, after its compensations."),
+                nullable(followUp),
+                "A task to submit when the workflow has failed or was cancelled, after its compensations."),
             "always": described(
                 nullable(followUp), "A task to submit when the workflow finishes, whether or not it succeeded."),
             "callback_url": callbackURL,
