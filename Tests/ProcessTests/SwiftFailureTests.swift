@@ -130,7 +130,10 @@ extension ProcessTests {
                     (Odd.Kind.longRest, "scheduled", 1, "retry_after", "in three days"),
                     (.negativeRest, "failed", 2, "retry_after", "before now"),
                     (.longText, "failed", 2, "retry_after", "the end"),
-                    (.notANumber, "failed", 1, "result_not_json", "result.prices[1] is nan, which JSON does not have"),
+                    (
+                        .notANumber, "failed", 1, "result_not_json",
+                        "result.prices[1] is nan, which cannot be encoded as JSON"
+                    ),
                 ] {
                     var handle: TaskHandle<Odd>?
                     try await cluster.await("the type is known") {

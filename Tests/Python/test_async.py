@@ -128,4 +128,4 @@ def test_the_single_file_has_everything_but_the_relay(run):
     apus.Relay
     """)
     assert program.code() == 1 and program.output.startswith("True AsyncClient resume Workflow"), program.output
-    assert "ImportError: apus.Relay is not part of the single file apus.py: install the package" in program.output
+    assert "ImportError: apus.Relay is not included in the single-file apus.py; install the apus package" in program.output

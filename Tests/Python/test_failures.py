@@ -85,7 +85,7 @@ def test_a_rest_is_what_nodes_take(shop, node, name, seconds):
 
 @pytest.mark.parametrize("name, type, message", [
     ("surrogate", "no \\udce9", "caf\\udce9"), ("long", "ö" * 31, "the end"), ("types", "failure", "7"),
-    ("subclass", "failure", "Odd, whose text raises ValueError"), ("nul", "ValueError", "a\0b\\udce9"), ("class", "Ö" * 31, "x"),
+    ("subclass", "failure", "Odd (converting it to a string raised ValueError)"), ("nul", "ValueError", "a\0b\\udce9"), ("class", "Ö" * 31, "x"),
     ("exit", "SystemExit", "3"), ("neither", "Failure", "which cannot be shown: neither true nor false"),
 ])
 def test_each_failure_can_be_told(shop, node, name, type, message):

@@ -96,7 +96,7 @@ def test_a_second_signal_gives_tasks_back(run, node, number):
     task = node.submit("block")
     program.says("begun")
     program.process.send_signal(signal.SIGINT)
-    program.says("takes no more tasks")
+    program.says("shutting down")
     program.process.send_signal(number)
     assert program.code(5) == 128 + number, program.output
     until(lambda: node.task(task)["status"] == "pending", "it was given back", 5)
@@ -105,7 +105,7 @@ def test_a_second_signal_gives_tasks_back(run, node, number):
 def test_who_waits_in_vain_hears_why(node):
     client = apus.Client(node.url)
     task = client.submit("sleep", {"seconds": 600}, delay=600)
-    with pytest.raises(TimeoutError, match="still scheduled after 0.1 s: it is not due yet"):
+    with pytest.raises(TimeoutError, match="still scheduled after 0.1 s: Scheduled to start in"):
         client.result(task, timeout=0.1)
     client.cancel(task)
     assert client.result(client.submit("echo", 1), timeout=None) == 1

@@ -204,7 +204,7 @@ def test_a_second_signal_ends_at_once(serve, node, number, code):
     task = node.submit("stubborn")
     worker.says("begun")
     worker.process.send_signal(signal.SIGINT)
-    worker.says("takes no more tasks")
+    worker.says("shutting down")
     worker.process.send_signal(number)
     assert worker.code(2) == code, worker.output
     until(lambda: not worker.processes(), "nothing is left", 2)

@@ -136,7 +136,7 @@ def test_modules_that_leave_threads_are_named_and_each_process_imports_for_itsel
             return len(ticks) - before
         """, "--slots", "1")
     assert node.ended(node.submit("ticks"))["result"] > 2, worker.output
-    assert "tasks has left a thread ('ticker')" in worker.output and worker.output.count("imported") == 2
+    assert "importing tasks left a thread running ('ticker')" in worker.output and worker.output.count("imported") == 2
 
 
 def test_what_is_around_processes_and_loops(serve, node):
@@ -250,7 +250,7 @@ def test_code_that_cannot_be_imported(serve, source, said):
 
 def test_wrong_usage(serve):
     worker = serve(PID, "--slots", "many")
-    assert worker.code(10) == 2 and "--slots: must be 1...1000, got 'many'" in worker.output
+    assert worker.code(10) == 2 and "--slots: must be between 1 and 1000, got 'many'" in worker.output
 
 
 def test_modules_by_pattern_and_by_file(serve, node):
@@ -356,7 +356,7 @@ def test_check_shows_what_the_code_says(tmp_path):
     shown = check("tasks")
     assert shown.returncode == 0 and re.search(r"report +loop +timeout=60 +0 6 \* \* 1-5 Europe/Zurich", shown.stdout), shown
     shown = check("nowhere")
-    assert shown.returncode == 78 and "there is no module 'nowhere'" in shown.stderr, shown
+    assert shown.returncode == 78 and "module 'nowhere' not found" in shown.stderr, shown
 
 
 def test_a_cluster_that_is_away_is_asked_less_and_less(serve):

@@ -76,7 +76,7 @@ def test_callables_that_cannot_work_are_rejected():
     with pytest.raises(TypeError, match="can be awaited only once"):
         registry.task(functools.lru_cache(Calendar().advance_async))
     registry.task(Calendar().advance)
-    with pytest.raises(ValueError, match="there is a handler for 'advance' already"):
+    with pytest.raises(ValueError, match="a handler for 'advance' is already registered"):
         registry.task(Calendar().advance)
 
 
@@ -158,7 +158,7 @@ def test_schedule_names():
     assert schedules_of([hourly, weekly]) == schedules_of([weekly, hourly]) and len(schedules_of([hourly, weekly])) == 2
     assert list(schedules_of([apus.every(60, name="report"), weekly]))[0] == "report"
     assert [len(name) for name in schedules_of([hourly, weekly], "x" * 63)] == [63, 63]
-    with pytest.raises(ValueError, match="two schedules are called 'report-"):
+    with pytest.raises(ValueError, match="both have a schedule named 'report-"):
         schedules_of([hourly, hourly])
 
 

@@ -132,7 +132,7 @@ def test_a_full_queue_is_told_without_delay(cluster):
     cluster.client.call("PATCH", "/api/queues/small", {"max_length": 1})
     cluster.client.submit("echo", queue="small")
     begin = time.monotonic()
-    with pytest.raises(apus.Unavailable, match="may hold 1 open tasks"):
+    with pytest.raises(apus.Unavailable, match="limit: 1 unfinished task"):
         cluster.client.submit("echo", queue="small")
     assert time.monotonic() - begin < 10
 
@@ -182,7 +182,7 @@ def test_a_worker_with_functions_of_its_own():
 
     with Cluster(worker) as cluster:
         assert cluster.client.result(cluster.client.submit("own", 1)) == 2
-    with Cluster() as cluster, pytest.raises(apus.Refused, match='no node has a handler for "own"'):
+    with Cluster() as cluster, pytest.raises(apus.Refused, match='unknown task type "own"'):
         cluster.client.submit("own", 1)
 
 

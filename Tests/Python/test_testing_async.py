@@ -192,9 +192,9 @@ def test_the_deadline_is_the_timeout_ahead_in_each_task_and_sleep_uses_it_up(wor
     assert apus.current.seconds_left == math.inf
 
 
-def test_a_workflow_says_how_many_steps_it_waits_for():
+def test_a_workflow_names_the_step_that_it_waits_for():
     with Cluster():
         flow = apus.Workflow()
         flow.approval("boss", after=flow.add("echo"))
-        with pytest.raises(TimeoutError, match="it waits for its steps to finish"):
+        with pytest.raises(TimeoutError, match='Waiting for approval of step "boss"'):
             apus.TaskHandle(flow.submit().id).wait(1)

@@ -83,7 +83,7 @@ def test_what_cannot_be_declared(tmp_path):
 def rotate(photo: str) -> None: pass
 """
     for source, code, message in [
-        (other, 78, "the queue 'images' has different limits at 'rotate' than elsewhere"),
+        (other, 78, "the queue 'images' is declared with conflicting limits (see 'rotate')"),
         ("import nothing_like_it", 78, "No module named 'nothing_like_it'"),
         ("import apus\n@apus.task\ndef f(n: 'Missing'): pass", 78, "f: an annotation cannot be resolved at run time: name 'Missing'"),
         ("x = 1", 78, "no function has @apus.task"), (SHOP, 75, "the cluster is unavailable: 127.0.0.1:1"),
