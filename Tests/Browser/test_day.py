@@ -320,9 +320,9 @@ LOADED = "return document.querySelector('main:not(:has([aria-busy]))')?.textCont
 
 @pytest.mark.parametrize(("width", "theme"), [(1440, "light"), (1150, "dark"), (390, "dark")])
 def test_each_view_fits_its_window(shop, page, width, theme):
-    views = {"#overview": LONG[-12:], "#tasks": "tasks", f"#tasks?queue={LONG}": "A-4759", f"#tasks/{shop.paused[2]}": "A-4702", "#errors": "KeyError",
-             "#queues": LONG[-12:], f"#queues/{LONG}": "Completed per minute", "#types?span=week": "report", "#types/mail": "Deploys",
-             "#workflows": "catalogue", f"#workflows/{shop.flow}": "50 steps", "#workers": "web-1", "#schedules": "nightly",
+    views = {"#overview": LONG[-12:], "#tasks": "tasks", f"#tasks?queue={LONG}": "A-4759", f"#tasks/{shop.paused[2]}": "A-4702",
+             "#errors": "KeyError", "#queues": LONG[-12:], f"#queues/{LONG}": "Completed per minute", "#types?span=week": "report",
+             "#types/mail": "Deploys", "#workflows": "catalogue", f"#workflows/{shop.flow}": "50 steps", "#workers": "web-1", "#schedules": "nightly",
              "#topics": "orders.#", "#messages": "50 messages", "#nodes": "Unfinished tasks on disk", "#nodes/node-2": "Journal"}
     page.look(width, theme)
     page.open(shop.url)

@@ -82,7 +82,8 @@ def test_it_asks_for_a_token_and_again_when_that_is_revoked(guarded, page):
 def test_who_may_only_watch_sees_numbers_and_is_told_what_the_rest_takes(guarded, page):
     page.open(guarded.url, f"#token={guarded.verb('add', 'wall', '--scopes', 'watch')}")
     try:
-        for place, words in {"#overview": "completed/s", "#types": "Completed per minute", "#workers": "No worker", "#tasks": "read", "#errors": "read"}.items():
+        views = {"#overview": "completed/s", "#types": "Completed per minute", "#workers": "No worker", "#tasks": "read", "#errors": "read"}
+        for place, words in views.items():
             page.go(place)
             page.says("main [role=alert]" if words == "read" else "main", words)
         assert page.errors() == []
@@ -108,7 +109,8 @@ def write_buttons(guarded):
     """For each view with write actions: its link, a text that shows it has loaded, and its buttons for the submit and admin scopes."""
     def send(path, body, method="POST"):
         headers = {"Content-Type": "application/json", "Authorization": f"Bearer {guarded.token}"}
-        with urllib.request.urlopen(urllib.request.Request(guarded.url + path, json.dumps(body).encode(), headers, method=method), timeout=30) as response:
+        request = urllib.request.Request(guarded.url + path, json.dumps(body).encode(), headers, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
             return json.load(response)
 
     approval = send("/api/tasks", {"task_type": "apus.wait"})["id"]

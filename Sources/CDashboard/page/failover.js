@@ -1,4 +1,4 @@
-// What happened when a node went: facts from the events, and how far the picture has told them.
+// Tracks failovers from the event stream, and paces their animation.
 
 import { emit, get, live, missing, now, on, receive, sum } from "./kit.js";
 

@@ -1,4 +1,4 @@
-// The history of a type, a queue or all of them as plots: an hour, the last night, a day or a week, with the deploys in it.
+// History charts for a task type, a queue or the whole cluster, over an hour, a night, a day or a week, with deploys marked.
 
 import {
   away,

@@ -1,4 +1,4 @@
-// The stage: a lane for each node with its slots, and on its disk its own tasks and the copies that it keeps for others.
+// The replica diagram: one row per node, with its slots, the tasks it owns and the replicas it holds for other nodes.
 
 import { h, live, minute, now, number, on, plural, running, seconds, show, to } from "./kit.js";
 import { AGREED, calm, OWNED, SAFE, scene, SILENT } from "./failover.js";

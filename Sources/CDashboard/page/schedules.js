@@ -87,7 +87,7 @@ function editor(existing) {
   });
   const form = h(
     "div.submit",
-    { on: { input: showTrigger } },
+    { on: { change: showTrigger } },
     !existing && field("Name", { name: "name", placeholder: "nightly-report" }),
     h(
       "div.fields",
