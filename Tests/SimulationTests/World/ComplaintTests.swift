@@ -66,7 +66,7 @@ import Testing
         let names = colony.world.nodes.map(\.name.rawValue).joined(separator: ", ")
         #expect(warnings.count == 1 && warnings[0].hasPrefix("\(names) cannot use Redis"), "\(warnings)")
         #expect(warnings.first?.contains("OOM") == true)
-        #expect(Self.metric("apus_registry_connected", colony, at: 1) == 0)
+        #expect(Self.metric("apus_redis_connected", colony, at: 1) == 0)
         let report = Self.ask(colony, at: 0) { await $0.cluster() }
         #expect(report?.members.allSatisfy { $0.status?.isRegistryConnected == false } == true)
 
@@ -83,7 +83,7 @@ import Testing
         #expect(colony.untilWhole())
         colony.world.run(for: .seconds(5))
         #expect(Self.warnings(colony, at: 1) == [])
-        #expect(Self.metric("apus_registry_connected", colony, at: 1) == 1)
+        #expect(Self.metric("apus_redis_connected", colony, at: 1) == 1)
     }
 
     @Test func aFiringThatWasMissedIsSeenUntilTheNextOne() throws {
