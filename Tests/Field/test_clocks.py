@@ -23,7 +23,7 @@ def test_a_clock_that_is_wrong_is_named(network):
     nodes = [
         machine.node("--seeds", seeds, environment=changed if machine.number == 2 else {}) for machine in machines]
     said = nodes[0].warns("the clock of node-2 is")
-    assert "ahead of those of most others" in said and "599 s" <= said.split(" is ")[1][:5] <= "600 s", said
+    assert "ahead of most other nodes" in said and said.split(" is ")[1][:4] in ("599s", "600s"), said
     assert sum("clock" in warning for warning in nodes[0].warnings) == 1
     nodes[1].kill()
     nodes[1].environment = {}

@@ -35,7 +35,7 @@ def leave_children_behind(machine, programs, count, **options):
     ids += [id for number in range(count) for id in node.submit({"task_type": "exec", "payload": {"program": "leave", "arguments": [str(number)]}})]
     results = [until(lambda id=id: (task := node.ask("GET", f"/api/tasks/{id}?wait=20")[1])["status"] in ("completed", "failed") and task, id)
                for id in ids]
-    assert "ended with 65" in json.dumps(results[0]["error"])
+    assert "exited with code 65" in json.dumps(results[0]["error"])
     assert [task["result"] for task in results[1:]] == list(range(count)), "nobody else has taken an exit code"
     # The first process, the node, and the shell that would end the groups of programs.
     until(lambda: len(node.processes()) <= 3, lambda: f"only what belongs there is left: {node.processes()}")

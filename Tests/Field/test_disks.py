@@ -54,7 +54,7 @@ def test_a_backup_with_a_slow_disk_is_changed_and_named(network):
 
     for node in (nodes[0], nodes[2]):
         until(lambda: is_quick(node), lambda: f"tasks of {node.name} wait for quick disks only: {node.cluster['ledgers']}")  # noqa: B023
-    assert "to write something down" in nodes[0].warns("the disk of node-2 takes")
+    assert "delays every task that it accepts" in nodes[0].warns("disk syncs on node-2 take")
 
 
 RESTRICTED = r"""

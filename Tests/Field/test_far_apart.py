@@ -30,7 +30,7 @@ def test_views_change_and_kills_are_seen(network, round_trip):
     back = healthy(nodes)
     metrics = "".join(node.ask("GET", "/metrics")[1] for node in nodes[:2]).splitlines()
     suspicions = [line.split()[-1] for line in metrics if line.startswith("apus_gossip_suspicions")]
-    assert all("declared dead" not in node.log.read_text() for node in nodes), "no living node is called dead"
+    assert all("declared this node dead" not in node.log.read_text() for node in nodes), "no living node is called dead"
     print(f"measured: round trips of {round_trip} ms: healthy {formed:.1f} s after the start, a killed node replaced after {gone:.1f} s, healthy "
           f"{back:.1f} s after its return, suspicions {suspicions}")
 
@@ -67,4 +67,4 @@ def test_a_network_that_loses_packets_loses_no_task(network):
     late = nodes[0].submit({"task_type": "noop", "delay": 3}, 20)
     nodes[0].kill()
     nodes[1].completed(late)
-    assert all("declared dead" not in node.log.read_text() for node in nodes), "no living node is called dead"
+    assert all("declared this node dead" not in node.log.read_text() for node in nodes), "no living node is called dead"

@@ -24,11 +24,11 @@ def test_a_log_driver_that_stands_still_stops_nothing(network):
         return lines() > 0
 
     until(is_full, "lines are dropped", 200)
-    assert "nobody reads the log of node-1" in node.warns("log")
+    assert "standard error is not being read" in node.warns("node-1 has dropped")
     # Who reads again is told how much is missing, and then all that comes.
     with os.fdopen(reader, "rb") as log:
         # Only then is there room for the next line.
-        assert any(b"lines of this log are missing" in line for line in log)
+        assert any(b"because the log was not read fast enough" in line for line in log)
         node.process.terminate()
         assert b"SIGTERM" in log.read()
     assert node.process.wait(60) == 0

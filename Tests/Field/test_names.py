@@ -24,4 +24,4 @@ def test_a_cluster_begins(network, hosts):
 def test_who_is_missing_is_said(network):
     nodes = [network.machine("10.77.0.1 node-1\n10.77.0.2 node-2\n10.77.0.9 node-3\n").node("--seeds", SEEDS.replace("node-2", "nodo-2"))]
     said = nodes[0].warns("has not heard from")
-    assert "nodo-2:9000 (the name service does not know it)" in said and "node-3:9000 (at 10.77.0.9:9000)" in said, said
+    assert "nodo-2:9000 (DNS lookup failed)" in said and "node-3:9000 (at 10.77.0.9:9000)" in said, said

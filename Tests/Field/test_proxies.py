@@ -44,11 +44,11 @@ def test_the_dashboard_shows_and_changes_the_cluster(surroundings, browser, name
     login = f"{proxies.LOGIN}@" if name == "tls" else ""
     browser.get(f"{proxy.url}/".replace("://", f"://{login}"))
     said = "return document.querySelector(arguments[0])?.innerText ?? ''"
-    until(lambda: "listening to" in browser.execute_script(said, ".source"), f"the page hears of the cluster by {name}")
+    until(lambda: "Connected to" in browser.execute_script(said, ".source"), f"the page hears of the cluster by {name}")
     until(lambda: "3 of 3 nodes" in browser.execute_script(said, ".sentence"), "it shows all nodes")
     browser.find_element("css selector", "#submit").click()
     browser.find_element("css selector", "dialog[open] button.primary").click()
-    until(lambda: "accepted at" in browser.execute_script(said, "#toasts"), f"it may submit by {name}")
+    until(lambda: "Submitted task" in browser.execute_script(said, "#toasts"), f"it may submit by {name}")
     severe = [e["message"] for e in browser.get_log("browser") if e["level"] == "SEVERE" and e.get("source") != "network"]
     assert [message for message in severe if "WebSocket connection to" not in message] == []
 

@@ -231,7 +231,7 @@ def test_a_file_that_is_not_whole_changes_nothing(lone, tmp_path):
     assert asyncio.run(apus.AsyncClient(lone.url).backup(file))["tasks"] == 1
     client.call("PATCH", "/api/queues/mail", {"weight": 4})
     lines = file.read_bytes().splitlines(keepends=True)
-    for broken, words in ((lines[:-1], "lacks the last line"), (lines[:-2] + lines[-1:], "another checksum"), ([], "lacks the last line")):
+    for broken, words in ((lines[:-1], "is truncated"), (lines[:-2] + lines[-1:], "checksum mismatch"), ([], "is truncated")):
         (tmp_path / "broken").write_bytes(b"".join(broken))
         with pytest.raises(ValueError, match=words):
             client.restore(tmp_path / "broken")
@@ -240,8 +240,8 @@ def test_a_file_that_is_not_whole_changes_nothing(lone, tmp_path):
     task = json.loads(lines[-2])
     flipped = task["data"][:40] + ("B" if task["data"][40] == "A" else "A") + task["data"][41:]
     for last, words in (
-        (json.dumps(task | {"data": flipped}).encode(), b"damaged"), (b'{"kind":"token"}', b"kind"), (b"[1]", b"no line of a backup"),
-        (b'{"kind":"backup","version":2}', b"another version"), (lines[-1], b"another checksum"),
+        (json.dumps(task | {"data": flipped}).encode(), b"corrupt"), (b'{"kind":"token"}', b"kind"), (b"[1]", b"not a valid backup line"),
+        (b'{"kind":"backup","version":2}', b"unsupported backup version"), (lines[-1], b"checksum"),
     ):
         status, text = ask(lone.url, "/api/import", lines[0] + lines[1] + last)
         assert status == 422 and b"line 3" in text and words in text, text
@@ -253,7 +253,7 @@ def test_a_file_that_is_not_whole_changes_nothing(lone, tmp_path):
         return client.call("GET", "/api/queues/mail")["settings"]["weight"]
 
     assert client.restore(file, keep_settings=True)["known"] == 1 and weight() == 4
-    assert verb(lone, "apply", file).stdout == "1 settings, 1 changed\n" and weight() == 3
+    assert verb(lone, "apply", file).stdout == "Applied 1 setting; 1 changed.\n" and weight() == 3
 
 
 def test_a_file_of_version_1_is_restored(lone):
@@ -274,9 +274,9 @@ def test_the_largest_workflow_is_restored(lone, tmp_path):
         return client.call("POST", "/api/workflows", {"tasks": [step], **follow_ups})["id"]
 
     client, file = apus.Client(lone.url), tmp_path / "apus.ndjson"
-    with pytest.raises(apus.Refused, match=r"at most 4194304 bytes, take about (\d+)") as refusal:
+    with pytest.raises(apus.Refused, match=r"at most 4194304 bytes in total, got about (\d+)") as refusal:
         submit(2**20 - 2)
-    id = submit(2**20 - 2 - (int(re.search(r"take about (\d+)", f"{refusal.value}")[1]) - 2**22))
+    id = submit(2**20 - 2 - (int(re.search(r"got about (\d+)", f"{refusal.value}")[1]) - 2**22))
     client.backup(file)
     other = Node(tmp_path)
     try:
@@ -327,9 +327,9 @@ def test_only_a_schedule_makes_backups_into_a_folder_or_to_a_server(tmp_path):
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Store) as store, Cluster(tmp_path / "home", 1) as cluster:
         threading.Thread(target=store.serve_forever, daemon=True).start()
         client = cluster.client
-        with pytest.raises(apus.Refused, match="only a schedule"):
+        with pytest.raises(apus.Refused, match="only allowed in a schedule"):
             client.submit("apus.backup", {})
-        with pytest.raises(apus.Refused, match="only a schedule"):
+        with pytest.raises(apus.Refused, match="only allowed in a schedule"):
             client.call("POST", "/api/workflows", {"tasks": [{"ref": "a", "task_type": "apus.backup"}]})
         waiting = client.submit("noop", delay=3600)
         payloads = {
@@ -348,7 +348,7 @@ def test_only_a_schedule_makes_backups_into_a_folder_or_to_a_server(tmp_path):
         until(lambda: not client.call("GET", "/api/tasks?status=pending,processing")["tasks"], "the last ones have ended")
         store.shutdown()
         assert "payload.folder" in tasks("outside", "failed")[0]["error"]["message"]
-        with pytest.raises(apus.Refused, match="keeps its payload"):
+        with pytest.raises(apus.Refused, match="cannot be changed for a task of type"):
             client.call("POST", f"/api/tasks/{tasks('outside', 'failed')[0]['id']}/retry", {"payload": payloads["server"]})
         newest = [pathlib.Path(client.result(task["id"])["file"]) for task in tasks("folder", "completed")[:2]]
         assert sorted((tmp_path / "home/backups/hourly").iterdir()) == sorted(newest)

@@ -65,7 +65,7 @@ def test_for_each_adds_a_group_in_parts_and_gather_reads_all_of_it(node):
     parents = result_of(node, workflow_in(node, id, "completed"), "each-then")["parents"]
     assert [(parent["ref"], parent["result"]) for parent in parents] == [(f"each-{number}", number) for number in range(1001)]
     shown = verb(node, "workflow", "get", id)
-    assert "group each: 1001 of 1001 tasks completed; 20 are listed" in shown and shown.count("group each") == 2, shown
+    assert "Group each: 1001 of 1001 steps completed (20 listed below)" in shown and shown.lower().count("group each") == 2, shown
 
 
 def test_a_callback_gathers_more_than_a_hundred(node):
@@ -100,26 +100,26 @@ def test_handlers_read_and_store_files_of_the_cluster(node, tmp_path):
     for task_type, payload, words in [
         ("image", {**resize, "input": {"file_id": "dot.png"}}, "payload.input.file_id is"),
         ("image", {**resize, "input": {"file_id": dot, "file": "a"}}, "exactly one of"),
-        ("image", {**resize, "input": {"file_id": dot}, "output": "file", "file_ttl": 5}, "payload.file_ttl is for"),
-        ("data", {"input": {"format": "csv", "file_id": no_file}}, f"there is no file {no_file}"),
+        ("image", {**resize, "input": {"file_id": dot}, "output": "file", "file_ttl": 5}, "payload.file_ttl applies only to"),
+        ("data", {"input": {"format": "csv", "file_id": no_file}}, f"file {no_file} does not exist"),
         ("email", {"to": "a@example.org", "attachments": [{"file_id": dot}]}, "filename is missing"),
-        ("email", {"to": "a@example.org", "attachments": [{"file_id": table, "content_base64": ""}]}, "together with"),
-        ("email", {"to": "a@example.org", "attachments": [{"file_id": large}]}, "attached files have more"),
+        ("email", {"to": "a@example.org", "attachments": [{"file_id": table, "content_base64": ""}]}, "cannot be combined with"),
+        ("email", {"to": "a@example.org", "attachments": [{"file_id": large}]}, "attachments exceed the message size limit"),
     ]:
         task = ran(node, task_type, payload)
         assert (task["status"], task["attempt"]) == ("failed", 1) and words in task["error"]["message"], task
-    assert "there is no file" in verb(node, "download", no_file, "-", code=1)
+    assert f"file {no_file} not found" in verb(node, "download", no_file, "-", code=1)
     assert "12000001 bytes" in verb(node, "upload", "-", given=bytes(12_000_001), code=1)
 
 
 def test_verbs_answer_tasks_that_wait(node):
     asked, denied = (verb(node, "submit", "apus.wait").split()[0] for _ in range(2))
     waiting = node.ask("POST", "/api/tasks", {"task_type": "gather", "depends_on": [asked, {"signal": "a/b é?"}]})["id"]
-    assert "is not JSON" in verb(node, "complete", asked, "yes", code=1)
-    assert verb(node, "complete", asked, '"yes"') == f"{asked} is completed"
-    assert "was completed before" in verb(node, "fail", asked, code=1)
+    assert "is not valid JSON" in verb(node, "complete", asked, "yes", code=1)
+    assert verb(node, "complete", asked, '"yes"') == f"Task {asked} approved; its status is now completed."
+    assert "has already finished (completed)" in verb(node, "fail", asked, code=1)
     verb(node, "signal", "a/b é?", "12")
-    assert "had a value before" in verb(node, "signal", "a/b é?", "13", code=1)
+    assert "was already sent" in verb(node, "signal", "a/b é?", "13", code=1)
     assert [parent["result"] for parent in node.ended(waiting)["result"]["parents"]] == ["yes", 12]
     verb(node, "fail", denied, "too dear")
     assert node.task(denied)["error"]["message"] == "too dear"
@@ -154,17 +154,17 @@ def test_submit_takes_a_unique_key(node):
     unique = ["--delay", "3600", "--unique", "{{payload.shop}}", "--on-repeat", "append"]
     id = verb(node, "submit", "echo", '{"shop": 7}', *unique).split()[0]
     again = verb(node, "submit", "echo", '{"shop": 7}', *unique)
-    assert again.startswith(id) and "has taken the request in" in again
+    assert again.startswith(id) and "Merged into an existing task" in again
     verb(node, "submit", "echo", '{"shop": 7}', "--count", "2", *unique)
-    assert "7, append, requests: 4" in verb(node, "get", id)
-    assert "needs --unique" in verb(node, "submit", "echo", "--on-repeat", "keep", code=64)
+    assert "7 (on repeat: append; 4 submissions)" in verb(node, "get", id)
+    assert "require --unique" in verb(node, "submit", "echo", "--on-repeat", "keep", code=64)
 
 
 def test_a_paused_workflow_and_a_dead_letter_are_retried_with_payloads(node):
     chain = [{"ref": "nap", "task_type": "sleep", "payload": "wrong"}, {"task_type": "noop"}]
     id = node.ask("POST", "/api/workflows", {"chain": chain, "on_task_failure": "pause"})["id"]
     workflow_in(node, id, "paused")
-    assert f"workflow retry {id}" in verb(node, "workflow", "get", id)
+    assert f"workflows retry {id}" in verb(node, "workflow", "get", id)
     assert any(id in line and "paused" in line for line in verb(node, "workflow", "list").splitlines())
     assert "expected REF=JSON" in verb(node, "workflow", "retry", id, "--payload", "nap", code=1)
     verb(node, "workflow", "retry", id, "--payload", 'nap={"seconds": 0}')

@@ -94,7 +94,7 @@ def test_a_restricted_token_cannot_reach_other_queues_through_a_workflow(nodes):
 def test_no_task_reads_the_outbox(nodes):
     id = nodes.submit("data", {"input": {"format": "csv", "file": "outbox/any.eml"}})["id"]
     wait_for(nodes, id, "failed")
-    assert "may not read" in nodes.task(id)["error"]["message"]
+    assert "not allowed to read" in nodes.task(id)["error"]["message"]
 
 
 def test_a_task_type_has_no_control_characters(nodes):

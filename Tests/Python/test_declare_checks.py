@@ -41,9 +41,9 @@ def test_several_schedules_keep_their_names_when_reordered(tmp_path, node):
 
 
 INVALID_OPTIONS = {
-    'schedule=apus.cron("0 25 * * *")': '"25"', 'schedule=apus.cron("0 6 * * *", "Europe/Zuerich")': "there is no time zone",
+    'schedule=apus.cron("0 25 * * *")': '"25"', 'schedule=apus.cron("0 6 * * *", "Europe/Zuerich")': "unknown time zone",
     'schedule=apus.cron("0 6 * * *", "Europe")': "time zone", "schedule=apus.every(0.1)": "interval",
-    'schedule=apus.every(60, overlap="never")': "overlap", 'schedule=apus.every(60, name="Not Valid")': "must match",
+    'schedule=apus.every(60, overlap="never")': "overlap", 'schedule=apus.every(60, name="Not Valid")': "lowercase letters",
     'schedule=apus.every(60), idempotency_key="k"': "idempotency_key", 'schedule=apus.every(60, args=["x" * 9000])': "payload",
     "timeout=-1": "timeout", 'priority="soon"': "priority", "max_retries=-1": "max_retries", 'queue="My Queue"': "queue",
     'retry={"backoff": "sometimes"}': "backoff", "concurrency=0": "concurrency", 'queue=apus.Queue("q", max_bytes=-1)': "max_bytes",

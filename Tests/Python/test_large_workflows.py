@@ -42,7 +42,7 @@ def test_the_results_of_an_inner_workflow_are_gathered_up_to_the_size_of_one(tri
 
     assert len(outcome(16)["result"]["results"]) == 16
     error = outcome(17)["error"]
-    assert error["type"] == "result_too_large" and "the last steps of workflow" in error["message"]
+    assert error["type"] == "result_too_large" and "the final steps of workflow" in error["message"]
 
 
 def test_an_inner_workflow_is_cancelled_with_its_task(trio):

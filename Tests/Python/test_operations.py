@@ -83,13 +83,13 @@ def test_an_api_that_is_open_to_the_network_is_reported(tmp_path):
                               env=os.environ | {"APUS_URL": "http://127.0.0.1:8000", "APUS_TOKEN": token}).stdout
 
     try:
-        until(lambda: "the HTTP API is open to everybody" in (tmp_path / "log").read_text(), "the log warns")
+        until(lambda: "is unauthenticated, so anyone who can reach it" in (tmp_path / "log").read_text(), "the log warns")
         token = until(lambda: inside(BINARY, "token", "add", "operator", "--scopes", "admin").strip(), "a token")
-        assert "the HTTP API is open" in inside(BINARY, "status")
+        assert "is unauthenticated" in inside(BINARY, "status")
         assert "\napus_open 1\n" in inside("curl", "--silent", "--noproxy", "*", "http://127.0.0.1:8000/metrics")
-        assert "tokens are required" in inside(BINARY, "token", "require", "--yes", token=token)
+        assert "Authentication is on" in inside(BINARY, "token", "require", "--yes", token=token)
         status = inside(BINARY, "status", token=token)
-        assert "1 of 1 nodes alive" in status and "is open" not in status
+        assert "1 of 1 node alive" in status and "is unauthenticated" not in status
     finally:
         node.kill()
         node.wait()
@@ -135,7 +135,7 @@ def test_a_dry_run_verifies_a_file_without_a_cluster(tmp_path):
     for saved in (whole, whole + b"\n \n", whole[:-1], b"\xef\xbb\xbf" + whole, whole.replace(b"\n", b"\r\n"), whole.decode().encode("utf-16")):
         file.write_bytes(saved)
         code, output = verb(None, "restore", file, "--dry-run")
-        assert code == 0 and "3 tasks, 1 workflows" in output and "held" in output, output
+        assert code == 0 and "3 tasks, 1 workflow," in output and "held" in output, output
     assert json.loads(verb(None, "restore", file, "--dry-run", "--json")[1])["contents"]["workflows"] == 1
 
     def with_checksum(lines):
@@ -143,9 +143,9 @@ def test_a_dry_run_verifies_a_file_without_a_cluster(tmp_path):
 
     lines = whole.splitlines(keepends=True)
     for broken, words in (
-        (b"".join(lines[:-1]), "lacks the last line"), (b"".join(lines[:1] + lines[2:]), "another checksum"),
-        (whole.replace(b'","name"', b'" "name"', 1), f"{file}:2:"), (with_checksum(lines[1:-1]), "lacks the first line"),
-        (with_checksum([lines[0], lines[1].replace(b'"data":"AAIA', b'"data":"AAIB')]), 'line 2 has "data" that is damaged'),
+        (b"".join(lines[:-1]), "is truncated"), (b"".join(lines[:1] + lines[2:]), "checksum mismatch"),
+        (whole.replace(b'","name"', b'" "name"', 1), f"{file}:2:"), (with_checksum(lines[1:-1]), "header line is missing"),
+        (with_checksum([lines[0], lines[1].replace(b'"data":"AAIA', b'"data":"AAIB')]), 'line 2 has "data" that is corrupt'),
     ):
         file.write_bytes(broken)
         code, output = verb(None, "restore", file, "--dry-run")
@@ -159,11 +159,11 @@ def test_a_restore_keeps_a_queue_paused_and_apply_resumes_it(lone, tmp_path):
     file.write_bytes(file.read_bytes().replace(b"\n", b"\r\n") + b"\r\n")
     lone.ask("PATCH", "/api/queues/mail", {"weight": 4, "paused": True})
     _, output = verb(lone.url, "restore", file)
-    assert "changed: queue mail" in output and "still paused, unlike in the backup: mail" in output, output
+    assert "Changed settings: queue mail" in output and "stay paused, although they are active in the backup: mail." in output, output
     assert apus.Client(lone.url).restore(file)["still_paused"] == ["mail"]
     settings = lone.ask("GET", "/api/queues/mail")["settings"]
     assert (settings["weight"], settings["paused"]) == (3, True)
-    assert verb(lone.url, "apply", file) == (0, "1 settings, 1 changed\nresumed: mail\n")
+    assert verb(lone.url, "apply", file) == (0, "Applied 1 setting; 1 changed.\nResumed queues: mail.\n")
     assert not lone.ask("GET", "/api/queues/mail")["settings"]["paused"]
 
 
@@ -174,7 +174,7 @@ def test_errors_in_files_name_the_file_and_the_line(lone, tmp_path):
     first, queue, more, _ = file.read_text().splitlines(keepends=True)
     trailing_comma = '{"tasks": [\n  {"ref": "é", "task_type": "noop",}\n]}'
     for arguments, text, words in (
-        (["apply"], first + more + queue.replace('"mail"', '"letters"'), 'line 3 has the "name" "letters", but its "data" is for "mail"'),
+        (["apply"], first + more + queue.replace('"mail"', '"letters"'), 'line 3 has "name": "letters", but its "data" is for "mail"'),
         (["apply"], first + '{"kind": queue}\n', ":2:10: invalid JSON"),
         (["workflow", "submit"], trailing_comma, ":2:36: invalid JSON"),
         (["workflow", "add", "01980f4e-5b6a-7c3d-8e9f-0123456789ab"], trailing_comma, ":2:36: invalid JSON"),
@@ -240,11 +240,11 @@ def test_an_orderly_stop_is_no_loss_and_key_status_names_the_node(nodes, tmp_pat
     (tmp_path / "key").write_text(verb(None, "key", "new")[1])
     nodes.start(*nodes.names, options=("--cluster-key", tmp_path / "key"))
     nodes.settle()
-    assert "nothing is to be done" in verb(nodes.urls[1], "key", "status")[1]
+    assert "No action needed" in verb(nodes.urls[1], "key", "status")[1]
     task = nodes.submit("noop", at="a", delay=3600)["id"]
     nodes.stop("a")
     assert nodes.task(task)["node"] != "a"
-    assert "was lost" not in verb(nodes.urls[1], "status")[1]
+    assert "a failed" not in verb(nodes.urls[1], "status")[1]
     until(lambda: "the keys of a are unknown" in verb(nodes.urls[1], "key", "status")[1], "the stopped node is named")
 
 
@@ -259,7 +259,7 @@ def test_status_does_not_wait_for_nodes_that_are_back_with_empty_disks(nodes, tm
     nodes.start("a", "b", options=options)
 
     def warning():
-        return next((text for text in nodes.call("GET", "/api/cluster", at="c")["warnings"] if "without a vote: a, b" in text), None)
+        return next((text for text in nodes.call("GET", "/api/cluster", at="c")["warnings"] if "empty data directory: a, b" in text), None)
 
     text = until(warning, "the new disks are named")
-    assert "cannot recover by itself" in text and "come back" not in text
+    assert "cannot recover by itself" in text and "voters are back" not in text

@@ -63,7 +63,7 @@ def works(python, folder, url, **environment):
             assert worker.poll() is None, (folder / "worker.log").read_text()
             program = "import apus, shop\ntry: print(shop.greet.submit('Ann').result())\nexcept apus.Refused as error: print(error)"
             said = run(python, "-c", program, folder=folder, APUS_URL=url, **environment)
-            assert "hello" in said or "no node has a handler" in said, said
+            assert "hello" in said or "unknown task type" in said, said
             return "hello Ann" in said
 
         return until(says, "the worker answers", 60)

@@ -100,11 +100,12 @@ def test_each_reason_has_one_word_everywhere_and_the_sums_outlive_a_node(cluster
     with urllib.request.urlopen(cluster.urls[0] + "/metrics", timeout=30) as metrics:
         assert 'apus_tasks_waiting{queue="unserved",reason="unserved"} 1' in metrics.read().decode()
     assert "paused: 1 paused" in cluster.run("queues")
-    assert "free to run" in cluster.run("list", "--waiting", "free")
+    assert re.search(rf"{tasks['free']} .*\bready\b", cluster.run("list", "--waiting", "free"))
     assert until(lambda: cluster.troubles("unserved"), "somebody is needed")[0]["task_type"] == "charge"
-    told = cluster.run("status", codes=(1,))
-    assert "tasks: 32 accepted = 8 waiting + 3 running + 20 completed + 1 failed" in told
-    assert "1 paused (paused)" in told and "nobody serves charge" in told
+    # Alerts about the application do not make the cluster degraded, so the exit code is 0.
+    told = cluster.run("status")
+    assert "8 waiting, 3 running, 20 completed, 1 failed (32 total)" in told
+    assert "1 paused (paused)" in told and "no worker for type charge" in told
 
     def sums():
         counts = cluster.ask("/api/cluster")["tasks"]
@@ -161,7 +162,7 @@ def test_three_mistakes_are_three_groups_and_a_retry_tells_its_outcome(cluster, 
         assert cluster.troubles("type_fails")[0]["whose"] == "code"
         assert re.search(rf"{cards['id']} +30 +1 .*ValueError: card \d+ expired", cluster.run("dlq"))
         (tmp_path / "mended").touch()
-        assert "30 begun again: 29 completed, 1 failed again" in cluster.run("dlq", "retry", cards["id"], "--wait", codes=(1,))
+        assert "Of 30 retried tasks: 29 completed, 1 failed again" in cluster.run("dlq", "retry", cards["id"], "--wait", codes=(1,))
         with pytest.raises(urllib.error.HTTPError, match="422"):
             cluster.ask("/api/dead-letters/purge", {"group": None})
         assert cluster.ask("/api/dead-letters/purge", {"group": groups()["KeyError"]["id"]})["count"] == 30

@@ -18,7 +18,7 @@ def test_a_person_completes_a_step_at_its_turn(trio):
     draft, boss, buy = (steps(workflow)[ref] for ref in ("draft", "boss", "buy"))
     assert trio.refusal("POST", f"/api/tasks/{boss}/complete", {})[0] == 409 and trio.task(boss)["expires_at"] is None
     assert "run by a handler" in trio.refusal("POST", f"/api/tasks/{buy}/complete", {})[1]
-    assert "somebody to complete it" in trio.call("GET", f"/api/tasks/{draft}/why")["detail"]
+    assert "Waiting for approval" in trio.call("GET", f"/api/tasks/{draft}/why")["detail"]
     trio.call("POST", f"/api/tasks/{draft}/complete", at="b")
     # Whoever has completed one step may answer the next one at once.
     assert trio.call("POST", f"/api/tasks/{boss}/complete", {"result": {"yes": True}}, at="c") == {

@@ -69,13 +69,13 @@ def test_tables_fit_the_screen(node, verb, columns):
 
 
 def test_the_list_of_workflows_says_what_holds_one_up(node):
-    hold = f"{LONG}: its queue {LONG} is paused"
+    hold = f"{LONG}: queue {LONG} is paused"
     assert f"\n  {hold}\n" in say(node, "workflow", "list", "--status", "running", "--since", "1h", "--no-messages", columns=200)[1]
     _, row = say(node, "workflow", "list")[1].splitlines()
     assert row.startswith(node.workflow) and row.endswith(f"0/2  {hold}")
-    assert "no workflow" in say(node, "workflow", "list", "--status", "failed")[1]
+    assert "No workflows found." in say(node, "workflow", "list", "--status", "failed")[1]
     code, text = say(node, "workflow", "list", "--since", "yesterday")
-    assert code == 64 and "--since takes a time" in text
+    assert code == 64 and "--since" in text and "expected a duration such as 15m or 2h, or a time" in text
 
 
 def test_a_typo_pauses_no_queue_unless_it_is_meant(node):
@@ -95,4 +95,4 @@ def test_a_typo_pauses_no_queue_unless_it_is_meant(node):
 def test_hints_say_how_the_program_was_called(node, name):
     environment = {"APUS_CALLED_AS": name}
     assert f"`{name} --help`" in say(node, "no-such-verb-at-all", **environment)[1]
-    assert f"first: {name} token add" in say(node, "token", "require", **environment)[1], "this one is made by the node"
+    assert f"first run `{name} tokens create" in say(node, "token", "require", **environment)[1], "this one is made by the node"

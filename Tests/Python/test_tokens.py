@@ -52,6 +52,6 @@ def test_the_program_takes_it_from_its_environment_and_ends_when_it_is_revoked(n
     try:
         assert node.ended(node.submit("tokens.double", {"number": 21}, queue="shop"))["result"] == 42
         node.ask("DELETE", "/api/tokens/shop")
-        assert worker.code() != 0 and "the token shop was revoked" in worker.output and "Traceback" not in worker.output, worker.output
+        assert worker.code() != 0 and "token shop was revoked" in worker.output and "Traceback" not in worker.output, worker.output
     finally:
         worker.kill()

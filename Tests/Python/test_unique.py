@@ -89,9 +89,9 @@ def test_a_batch_that_is_full_starts_and_a_window_ends_on_the_clock(trio):
 
 def test_what_cannot_be_unique_is_refused_with_its_place(trio):
     for fields, said in (
-        ({"unique": "{{payload.nobody}}"}, "/unique/key: names"), ({"unique": "k" * 256}, "/unique: must be 1...255 bytes"),
-        ({"unique": {"on_repeat": "keep"}}, "/unique/key: is required"), ({"unique": {"key": "k", "size": 5}}, "/unique/size: is only for"),
-        ({"unique": "k", "ordering_key": "k"}, '"ordering_key" is given too'),
+        ({"unique": "{{payload.nobody}}"}, "/unique/key: refers to"), ({"unique": "k" * 256}, "/unique: must be 1 to 255 bytes"),
+        ({"unique": {"on_repeat": "keep"}}, "/unique/key: is required"), ({"unique": {"key": "k", "size": 5}}, "/unique/size: requires"),
+        ({"unique": "k", "ordering_key": "k"}, 'cannot be combined with "ordering_key"'),
         ({"unique": {"key": "k", "on_repeat": "append", "align": 60}, "delay": 1}, "/unique/align"),
     ):
         status, text = trio.refusal("POST", "/api/tasks", {"task_type": "echo"} | fields)

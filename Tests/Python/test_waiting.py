@@ -20,14 +20,15 @@ def test_why_names_what_is_missing(run, node):
 
     worker = run(SLOW, "quick")
     task = node.submit("slow", queue="patient")
-    says(task, 'the workers that serve "slow" take nothing of the queue "patient"')
+    says(task, 'No worker for type "slow" serves queue "patient".')
     worker.kill()
-    says(task, 'no worker that serves "slow" asks for tasks: start one')
+    says(task, 'No worker is running for type "slow". Start one.')
     run(SLOW)
     until(lambda: node.task(task)["status"] == "processing", "it runs")
-    says(node.submit("slow"), 'the only worker that serves "slow" is busy')
+    says(node.submit("slow"), 'The only worker for type "slow" is busy.')
 
 
 def test_a_workflow_waits_for_its_steps(node):
     workflow = node.ask("POST", "/api/workflows", {"tasks": [{"ref": "approve", "task_type": "apus.wait"}]})
-    assert node.ask("GET", f"/api/tasks/{workflow['id']}/why")["detail"] == "it waits for its steps to finish"
+    step = workflow["tasks"][0]["id"]
+    assert node.ask("GET", f"/api/tasks/{workflow['id']}/why")["detail"] == f'Waiting for approval of step "approve" (task {step}).'

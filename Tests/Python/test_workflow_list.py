@@ -42,14 +42,14 @@ def test_the_worst_of_several_reasons_is_told(node):
     node.ask("PATCH", "/api/queues/still", {"paused": True})
     node.ask("POST", "/api/leases", {"worker": "picky", "task_types": ["export"], "queues": ["elsewhere"]})
     id = submit(node, "report", step("later", delay=3600), step("last", depends_on=["later"]), on_task_failure="continue")
-    held(node, id, "delayed", "later", r"begins in \d\d min")
+    held(node, id, "delayed", "later", r"starts in \d\dm")
     failing = {"task_type": "fail", "payload": {"message": "card expired"}}
     for added, reason, text in [
-        (step("long", "sleep", payload={"seconds": 200}), "running", r"runs for \d+ s"),
-        (step("mail", queue="still"), "paused", "its queue still is paused"),
-        (step("export", "export"), "unserved", "nobody serves its type export in the queue default"),
+        (step("long", "sleep", payload={"seconds": 200}), "running", r"running for \d+s"),
+        (step("mail", queue="still"), "paused", "queue still is paused"),
+        (step("export", "export"), "unserved", "no worker for type export in queue default"),
         (step("again", max_retries=4, retry={"backoff": "fixed", "base": 600}) | failing,
-         "retrying", r"try 2 of 5 begins in \d+ min, \w+: card expired"),
+         "retrying", r"attempt 2 of 5 starts in \d+m, \w+: card expired"),
         (step("broken", max_retries=0) | failing, "failed", r"failed, \w+: card expired"),
     ]:
         ids = {task["ref"]: task["id"] for task in node.ask("POST", f"/api/workflows/{id}/tasks", {"tasks": [added]})["tasks"]}
