@@ -78,7 +78,7 @@ import Testing
         for process: UInt32 in [1, 2, 1] {
             var request = LeaseRequest(worker: try #require(NodeName("pdf")), taskTypes: ["work"])
             request.card = WorkerCard(process: process, slots: 4, stuck: 2)
-            _ = try cluster.call { [request] in await $0.lease(request) }
+            _ = try cluster.call(at: 0) { [request] in await $0.lease(request) }
         }
         #expect(try alerts(of: cluster) == ["stuck", "shared_worker_name"])
     }
