@@ -96,7 +96,7 @@ extension ProcessTests {
             #expect(refusal { $0.http = "8000" }?.hasPrefix("http: ") == true)
             #expect(refusal { $0.seeds = ["x"] }?.hasPrefix("seeds: ") == true)
             #expect(refusal { $0.slots = 0 }?.hasPrefix("slots: ") == true)
-            #expect(refusal { $0.registry = "http://x" }?.hasPrefix("registry: ") == true)
+            #expect(refusal { $0.redis = "http://x" }?.hasPrefix("redis: ") == true)
         }
     }
 }

@@ -105,7 +105,7 @@ def test_without_nodes_the_variable_is_named(run):
     os.environ.pop("APUS_URL", None)
     resize.submit(7)
     """)
-    assert program.code() == 1 and "in the environment variable APUS_URL" in program.output, program.output
+    assert program.code() == 1 and "or set APUS_URL" in program.output, program.output
 
 
 def test_a_batch_whose_answer_is_lost_is_repeated_under_the_same_keys(run):

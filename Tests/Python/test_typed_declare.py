@@ -134,4 +134,4 @@ def test_two_projects_with_one_name(tmp_path, node):
 def test_a_reason_is_said_once(tmp_path, node):
     wrong = SHOP.replace("Europe/Zurich", "Europe/Zuerich")
     code, said = declare(tmp_path, wrong, url=node.url)
-    assert code == 78 and said.count("there is no time zone") == 1, said
+    assert code == 78 and said.count("unknown time zone") == 1, said

@@ -27,7 +27,7 @@ def test_a_function_never_runs_whose_type_is_of_nodes():
 
     with pytest.raises(ValueError, match=r"'send_email' is a built-in.*would never be called: .*task_type=\"test_typed_names\.send_email\""):
         registry.task(send_email)
-    with pytest.raises(ValueError, match="nodes run tasks of type 'image' themselves"):
+    with pytest.raises(ValueError, match="'image' is a built-in task type"):
         registry.task(former=("image",))(resize)
     registry.task(task_type="mails.send")(send_email)
     assert send_email.call("ann").body == {"task_type": "mails.send", "payload": {"to": "ann"}}
@@ -58,7 +58,8 @@ def test_two_functions_of_one_name():
         return send
 
     registry.task(made("orders"))
-    with pytest.raises(ValueError, match=r"'send' already: orders\.send, and now mails\.send: .*@apus\.task\(task_type=\"mails\.send\"\)"):
+    message = r"'send' is already registered \(orders\.send\), so mails\.send cannot be added: .*@apus\.task\(task_type=\"mails\.send\"\)"
+    with pytest.raises(ValueError, match=message):
         registry.task(made("mails"))
     registry.task(task_type="mails.send")(made("mails"))
     with pytest.raises(TypeError, match="named twice"):

@@ -51,7 +51,7 @@ def find_problems(declaration: Declaration) -> collections.abc.Iterator[str]:
         if isinstance(zone := schedule.get("time_zone"), str) and not _zone_exists(zone):
             # On a machine without a time zone database, as in some container images, only a node can validate the name.
             if zoneinfo.available_timezones():
-                yield f"{subject}: time_zone: there is no time zone {zone!r}: use a name such as Europe/Zurich"
+                yield f"{subject}: time_zone: unknown time zone {zone!r}; use a name such as Europe/Zurich"
             schedule = schedule | {"time_zone": "UTC"}  # noqa: PLW2901
         yield from send(subject, "PUT", f"/api/schedules/{urllib.parse.quote(name, safe='')}", schedule)
 

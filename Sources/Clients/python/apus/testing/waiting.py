@@ -69,8 +69,8 @@ class WaitingLedger(Ledger):
     def retry(self, task: Task, payload: str | None = None) -> None:
         is_signal = task.spec.task_type == WAIT and task.spec.unique is not None
         if not task.is_open and task.status != "completed" and (is_signal or not payload) and self._is_superseded(task, is_signal):
-            successor = "a newer task represents its signal" if is_signal else "a newer submission with the same deduplication key replaced it"
-            raise Problem("wrong-state", f"task {task.id} is obsolete: {successor}", id=task.id)
+            successor = "task for the same signal" if is_signal else "submission with the same deduplication key"
+            raise Problem("wrong-state", f"task {task.id} is obsolete: a newer {successor} replaced it", id=task.id)
         super().retry(task, payload)
 
     def _is_superseded(self, task: Task, is_signal: bool) -> bool:
