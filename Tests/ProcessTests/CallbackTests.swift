@@ -121,7 +121,7 @@ extension ProcessTests {
                     #expect(answer.status == 422)
                     let problem = try JSONDecoder().decode(ProblemDocument.self, from: Data(answer.body))
                     #expect(problem.errors.map(\.pointer) == ["/callback_url"])
-                    #expect(problem.detail.contains("--callback-secrets"))
+                    #expect(problem.detail.contains("--webhook-secrets"))
                 }
                 let schedule = "{\"interval\": 60, \"task\": \(task("echo", "1", 9))}"
                 #expect(try await node.send(.put, "/api/schedules/s", body: schedule).status == 422)

@@ -42,7 +42,7 @@ extension ProcessTests {
                 let identity = node.data + "/node"
                 let text = try String(contentsOfFile: identity, encoding: .utf8)
                 try text.replacing("apus 1", with: "apus 99").write(toFile: identity, atomically: true, encoding: .utf8)
-                try await expectRefusal(of: node, saying: "format 99", "newer")
+                try await expectRefusal(of: node, saying: "format 99", "upgrade Apus")
                 try text.write(toFile: identity, atomically: true, encoding: .utf8)
 
                 let view = node.data + "/view"

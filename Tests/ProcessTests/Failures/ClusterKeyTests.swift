@@ -188,7 +188,7 @@ extension ProcessTests {
             for process in state.nodes.compactMap(\.process) + [state.redis?.process].compactMap(\.self) {
                 try supervisor.adopt(process)
             }
-            #expect(up.code == 0 && up.output.contains("results: in Redis"), "\(up.output)")
+            #expect(up.code == 0 && up.output.contains("results in Redis"), "\(up.output)")
             let submit = ["submit", "echo", "7", "--wait", "--node", state.nodes[1].url]
             #expect(try await Binary.run(submit, home: home.path).code == 0)
             let other = try await Binary.run(submit, home: supervisor.folder + "/other")
