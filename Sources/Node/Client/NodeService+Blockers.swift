@@ -8,6 +8,11 @@ extension NodeService {
     // MARK: Ordering keys
 
     func explainOrder(_ inspection: Inspection, behind count: Int, at owner: NodeName) async -> Explanation {
+        // After a failover, the first task can stay blocked until the new owner has scanned it.
+        guard count > 0 else {
+            return Explanation(
+                reason: .order, detail: "The task is first in its order and is about to be released.", ahead: 0)
+        }
         let spec = inspection.record.spec
         var scope = "with ordering key \"\(spec.orderingKey ?? "")\""
         if let unique = spec.unique {

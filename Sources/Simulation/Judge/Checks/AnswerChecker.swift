@@ -208,7 +208,7 @@ final class AnswerChecker: @unchecked Sendable {
     private func blockerProblem(_ story: TaskStory) -> String? {
         let (task, why) = (story.task, story.explanation)
         switch why.reason {
-        case .order:
+        case .order where why.ahead != 0:
             guard let head = why.blockers.first?.id, head != task.id, why.blockers.count == 1 else {
                 return "it names no other task as the head of the ordering key"
             }
