@@ -140,12 +140,12 @@ extension ProcessTests {
 
                 let lacking = try last.elsewhere().with(["--name", "node-4", "--cluster-key", ""])
                 let wrong = try keyed(last, other)
-                for (stranger, has) in [(lacking, "no cluster key"), (wrong, "the cluster key \(other.id)")] {
+                for (stranger, has) in [(lacking, "no cluster key"), (wrong, "cluster key \(other.id)")] {
                     try stranger.start()
                     try await cluster.await("both sides say why") {
                         guard let theirs = try? await stranger.cluster().warnings.joined() else { return false }
                         return try await first.cluster().warnings.joined().contains(":\(stranger.peerPort) has \(has)")
-                            && theirs.contains("has the cluster key \(key.id), and")
+                            && theirs.contains("has cluster key \(key.id), but")
                     }
                     #expect(try await stranger.send(.get, "/readyz").status == 503)
                     try await stranger.kill()
