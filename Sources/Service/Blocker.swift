@@ -73,14 +73,19 @@ extension Explanation {
 
     /// Removes every detail of the blocking tasks that the caller may not read. The ID of a dependency stays, because the
     /// waiting task's own document shows it.
-    public func restricted(to mayRead: (TaskKind) -> Bool) -> Explanation {
+    ///
+    /// - Parameter mayList: if false, only dependencies and signals are named. A caller that cannot list tasks could otherwise
+    ///   learn the ID of another client's task, which is all that it needs to read or cancel that task.
+    public func restricted(mayList: Bool, to mayRead: (TaskKind) -> Bool) -> Explanation {
         var copy = self
         copy.blockers = blockers.map { blocker in
             guard blocker.kind != .limit else { return blocker }
             let isDependency = blocker.id.map { waitsFor.contains($0) } ?? false
-            var isReadable = isDependency
+            // A signal without a task type is the explained task itself, or one that it waits for.
+            var isReadable = isDependency || blocker.kind == .signal
             if let queue = blocker.queue, let type = blocker.taskType {
-                isReadable = mayRead(TaskKind(queue: queue, type: type))
+                isReadable =
+                    (mayList || isDependency || blocker.kind == .signal) && mayRead(TaskKind(queue: queue, type: type))
             }
             return isReadable ? blocker : Blocker(.task, id: isDependency ? blocker.id : nil)
         }

@@ -124,6 +124,21 @@ import Testing
         #expect(why["blockers.0.value"] == "1" && why["blockers.0.run_at"] == why["until"])
     }
 
+    @Test(arguments: ["submit", "work"]) func aTokenThatCannotListTasksLearnsNoOtherID(scope: String) throws {
+        let tasks = try cluster.blockKey("shop-7", waiting: 1)
+        let dependent = try cluster.submit(#""depends_on": ["\#(tasks[1])"]"#)
+        func why(_ id: String, scope: String) throws -> String {
+            let created = try cluster.request("POST", "/api/tokens/\(scope)-\(id)", #"{"scopes": ["\#(scope)"]}"#)
+            let token = try #require(created["token"], "\(created.text)")
+            return try cluster.request("GET", "/api/tasks/\(id)/why", token: token).text
+        }
+
+        let hidden = try why(tasks[1], scope: scope)
+        #expect(hidden.contains(#""blockers":[{"kind":"task"}]"#) && !hidden.contains(tasks[0]), "\(hidden)")
+        #expect(try why(dependent, scope: scope).contains(#"{"kind":"task","id":"\#(tasks[1])","#))
+        #expect(try why(tasks[1], scope: "read").contains(tasks[0]))
+    }
+
     @Test func aRestrictedTokenLearnsNothingAboutOtherQueues() throws {
         let head = try cluster.blockKey("shop-7", waiting: 0, queue: "billing")[0]
         let behind = try cluster.submit(#""queue": "mail", "ordering_key": "shop-7""#)

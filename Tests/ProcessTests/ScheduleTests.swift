@@ -169,7 +169,9 @@ extension ProcessTests {
                 }
                 let set = try await apus(
                     "schedule", "set", "report", "--cron", "0 9 * * 1-5", "--time-zone", "Europe/Zurich", "echo", "[1]")
-                #expect(set.code == 0 && set.output.contains("report: 0 9 * * 1-5 Europe/Zurich"), "\(set.output)")
+                #expect(
+                    set.code == 0 && set.output.contains("Schedule report created: echo, 0 9 * * 1-5 Europe/Zurich"),
+                    "\(set.output)")
                 #expect(try await apus("schedule", "pause", "report").output.contains("paused"))
                 let shown = try await get(cluster.nodes[0], "report")
                 #expect(shown.isPaused && shown.task.payload?.text == "[1]")

@@ -204,9 +204,11 @@ extension API {
         _ = try request.query([])
         do {
             var story = try await service.story(of: id)
-            if let token = confined {
-                story.explanation = story.explanation.restricted { task in
-                    task.type != WorkflowDraft.taskType && token.covers(queue: task.queue)
+            let mayList = caller?.token.scopes.implied.contains(.read) ?? true
+            if let token = caller?.token, token.hasPatterns || !mayList {
+                story.explanation = story.explanation.restricted(mayList: mayList) { task in
+                    guard token.hasPatterns else { return true }
+                    return task.type != WorkflowDraft.taskType && token.covers(queue: task.queue)
                         && token.covers(type: task.type)
                 }
             }
