@@ -101,7 +101,7 @@ struct JournalVerb: ParsableCommand {
                 return show(
                     """
                     The repair makes \(name) skip \(skipped). Only the skipped changes are lost, and replicas on
-                    other nodes take precedence over the repaired data. If another node has a replica of the same ledger, do not
+                    other nodes take precedence over the repaired data. If another node has a replica of the same tasks, do not
                     repair: \(name) will fetch that replica automatically. Otherwise, run this command again with --yes.
                     """)
             }
@@ -198,7 +198,7 @@ extension StoredLedgers.Unreadable {
     fileprivate var text: String {
         segment == 0
             ? "The node cannot start with this journal: \(description)"
-            : "The node will start, but cannot load ledger \(ledger): \(description)"
+            : "The node will start, but cannot load some of its tasks (ledger \(ledger)): \(description)"
     }
 }
 

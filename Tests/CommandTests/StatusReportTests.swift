@@ -174,10 +174,10 @@ struct StatusReportTests {
             {"ledger": 4, "primary": "node-2", "view": 9, "tasks": 7}
             """
         let lines = lines(StatusReport(cluster: try document(lost: "null", losses: losses), local: nil, now: Self.now))
-        #expect(lines[6] == "Lost:         7 tasks owned by node-2, because no replica survived (ledger 4 in view 9)")
+        #expect(lines[6] == "Lost:         7 tasks owned by node-2; no replica survived (logged as ledger 4 in view 9)")
         #expect(
             lines[7].trimmed
-                == "tasks owned by node-3, because no replica survived (ledger 3 in view 9, ledger 5 in view 12)")
+                == "tasks owned by node-3; no replica survived (logged as ledger 3 in view 9, ledger 5 in view 12)")
     }
 
     @Test(arguments: [

@@ -32,7 +32,7 @@ def result_of(apus, id):
 
 def test_tasks_survive_a_kill_and_a_restart(apus):
     assert "running without Redis, because redis-server is not installed" in apus("up", "3", "--ports", "auto")
-    assert "results on the nodes (no Redis)" in wait_until_healthy(apus, 3)
+    assert "results stored on the nodes (no Redis)" in wait_until_healthy(apus, 3)
     ids = [apus("submit", "echo", str(number))[:36] for number in range(6)]
 
     # node-1 is the seed that bootstrapped the cluster. It must rejoin, and not bootstrap a second one.
@@ -40,7 +40,7 @@ def test_tasks_survive_a_kill_and_a_restart(apus):
     assert "result    7" in apus("submit", "echo", "7", "--wait")
     # A Redis that is installed later must not serve only the node that restarts.
     assert "running without Redis. To add it, run `apus down` and `apus up`." in apus("restart", "1", redis=True)
-    assert "results on the nodes (no Redis)" in wait_until_healthy(apus, 3)
+    assert "results stored on the nodes (no Redis)" in wait_until_healthy(apus, 3)
     assert [result_of(apus, id) for id in ids] == list(range(6))
 
 

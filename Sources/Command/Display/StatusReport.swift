@@ -130,7 +130,7 @@ struct StatusReport {
 
     private func results(_ cluster: ClusterDocument, _ terminal: Terminal) -> String {
         let connections = cluster.members.compactMap(\.registry.isConnected)
-        if connections.isEmpty { return "results on the nodes (no Redis)" }
+        if connections.isEmpty { return "results stored on the nodes (no Redis)" }
         let disconnected = connections.count { !$0 }
         let unwritten = cluster.members.reduce(0 as UInt64) { $0 &+ ($1.registry.unwrittenResults ?? 0) }
         var remarks: [String] = []
@@ -175,7 +175,7 @@ struct StatusReport {
             let tasks = counts.count == losses.count ? counted(counts.reduce(0, &+), "task") : "tasks"
             // The logs of the nodes identify a loss by these numbers.
             let ledgers = losses.map { "ledger \($0.ledger) in view \($0.view)" }.joined(separator: ", ")
-            return "\(tasks) owned by \(owner), because no replica survived (\(ledgers))"
+            return "\(tasks) owned by \(owner); no replica survived (logged as \(ledgers))"
         }
     }
 

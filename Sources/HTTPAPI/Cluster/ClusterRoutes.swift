@@ -88,7 +88,7 @@ extension Route {
 extension Operation.Parameter {
     fileprivate static let giveUp = Self(
         name: "give_up", place: "query", schema: ["type": "boolean"],
-        description: "Recover even if a quorum is reachable, by abandoning the task ledgers that have no live replica.")
+        description: "Recover even if a quorum is reachable, by abandoning the tasks that have no live replica.")
 }
 
 extension API {

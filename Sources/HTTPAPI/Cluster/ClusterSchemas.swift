@@ -54,10 +54,10 @@ extension Schemas {
         "takeovers": array(
             object([
                 "ledger": count, "term": count, "from": string, "to": string, "at": time, "recovered": count,
-                "last_heard": described(nullable(time), "When the new primary last heard from the old one."),
+                "last_heard": described(nullable(time), "When the new owner of the tasks last heard from the old owner."),
                 "decided_at": described(
                     nullable(time),
-                    "When the new primary detected the failure. Null if it learned of it from a membership change."),
+                    "When the new owner detected the failure. Null if it learned of it from a membership change."),
                 "was_running": described(
                     nullable(count), "Attempts that the failover interrupted. Their tasks run again."),
                 "first_start": described(
@@ -116,7 +116,7 @@ extension Schemas {
             "Event loop iteration times since the node started: p99.9 (`usual`) and maximum "
                 + "(`longest`). The `work` fields exclude time spent waiting for a CPU core."),
         "may_start": described(
-            nullable(boolean), "Whether the node currently has the quorum's permission to start tasks."),
+            nullable(boolean), "Whether the node is allowed to start tasks, which requires recent contact with a quorum."),
         "reaches_majority": nullable(boolean),
         "unready": described(
             nullable(string), "Why the node rejects submissions. Null if it accepts them or did not respond."),
@@ -140,10 +140,10 @@ extension Schemas {
                     boolean, "True if the node is reachable but has a different data directory than before."),
             ])),
         "lost_ledgers": described(
-            array(recoveryLedger), "Task ledgers with no up-to-date replica available. Recovery abandons their tasks."),
+            array(recoveryLedger), "Ledgers (task partitions) with no up-to-date replica available. Recovery abandons their tasks."),
         "kept_ledgers": array(recoveryLedger),
         "forced_view": described(
-            nullable(count), "The number of the membership view that recovery installed. Null if none was installed."),
+            nullable(count), "The version of the cluster configuration that the recovery created. Null if no recovery took place."),
     ])
 
     private static let health = object([

@@ -44,7 +44,7 @@ extension Route {
             method: .post, path: "/api/dead-letters/{id}/retry", scope: .admin,
             operation: Operation(
                 id: "retryDeadLetter", summary: "Retry a dead letter.", parameters: [.id],
-                answers: [.init(status: 200, description: "The task, pending in a new run.", schema: "Task")],
+                answers: [.init(status: 200, description: "The retried task, which is pending again.", schema: "Task")],
                 problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
             handler: { try await $0.retryLetter($1) }),
         Route(

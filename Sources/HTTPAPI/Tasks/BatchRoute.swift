@@ -33,7 +33,7 @@ extension API {
         }
         let outcomes = specs.isEmpty ? [] : await submit(specs, of: body)
         guard outcomes.count == specs.count else {
-            throw Problem(.internalError, "the node did not confirm or reject every task in the batch")
+            throw Problem(.internalError, "the node did not report whether every task in the batch was accepted")
         }
         let document = answer(to: items, specs, outcomes)
         return json(

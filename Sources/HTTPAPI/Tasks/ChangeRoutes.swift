@@ -28,7 +28,7 @@ extension Route {
                 summary:
                     "Retry a failed, cancelled or expired task. Retrying a step also resumes its workflow.",
                 parameters: [.id], body: "TaskRetry", isBodyOptional: true,
-                answers: [.init(status: 200, description: "The task, pending in a new run.", schema: "Task")],
+                answers: [.init(status: 200, description: "The retried task, which is pending again.", schema: "Task")],
                 problems: [
                     .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .olderMember,

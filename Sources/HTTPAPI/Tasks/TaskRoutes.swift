@@ -157,7 +157,7 @@ extension API {
         let outcomes = await submit([spec], of: request.body)
         guard case .accepted(let accepted) = outcomes.first else {
             guard case .refused(let refusal) = outcomes.first else {
-                throw Problem(.internalError, "the node did not confirm or reject the task")
+                throw Problem(.internalError, "the node did not report whether the task was accepted")
             }
             throw problem(of: refusal, taskType: spec.type)
         }

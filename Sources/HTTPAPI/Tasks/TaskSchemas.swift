@@ -93,7 +93,7 @@ extension Schemas {
                 + "task's status; it is null in lists and after either task has been evicted."),
         "unique": object([
             "key": string, "on_repeat": string,
-            "requests": described(count, "The number of submissions whose payloads the task has taken."),
+            "requests": described(count, "The number of submissions whose payloads were merged into the task."),
         ]),
         "awaited": described(
             array(parent),

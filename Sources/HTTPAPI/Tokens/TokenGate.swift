@@ -100,7 +100,7 @@ public final class TokenGate: Sendable {
         guard Caller.isWhole(text) else { throw .unauthorized("this token is truncated or mistyped; copy it again") }
         throw .unauthorized(
             isRoot
-                ? "this operator token is derived from a cluster key that \(service.nodeName) does not have"
+                ? "this root token is derived from a cluster key that \(service.nodeName) does not have"
                 : "this token was revoked or belongs to another cluster")
     }
 
@@ -168,7 +168,7 @@ extension Problem {
     fileprivate static func unsure(_ node: NodeName) -> Problem {
         .unavailable(
             "\(node) cannot reach a quorum, so it cannot verify this token; try "
-                + "another node, or use the operator token derived from the cluster key")
+                + "another node, or use the root token derived from the cluster key")
     }
 
     static func withoutScope(_ token: TokenSettings, _ scope: Scope) -> Problem {

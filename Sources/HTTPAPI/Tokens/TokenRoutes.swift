@@ -131,7 +131,7 @@ extension API {
         }
         guard name != Caller.rootName else {
             throw .invalid(
-                "name", "cannot be root, which is reserved for the operator token derived from the cluster key")
+                "name", "cannot be root, which is reserved for the root token derived from the cluster key")
         }
         return name
     }

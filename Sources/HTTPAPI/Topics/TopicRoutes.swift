@@ -97,7 +97,7 @@ extension API {
         switch await service.publish(message, reading: task) {
         case .accepted(let accepted, let draft):
             guard let document = PublishedDocument(topic: topic, accepted, of: draft), let id = document.id else {
-                throw Problem(.internalError, "the node did not confirm every task of the message")
+                throw Problem(.internalError, "the node did not report whether every task of the message was accepted")
             }
             return json(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(id)"],

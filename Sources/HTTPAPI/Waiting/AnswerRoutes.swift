@@ -28,7 +28,7 @@ extension Route {
                 answers: [
                     .init(
                         status: 200,
-                        description: "The signal has a value. If it had been sent before, the earlier value is kept.",
+                        description: "The signal was sent. If it had already been sent, the first value is kept.",
                         schema: "Answer")
                 ],
                 problems: [
@@ -159,7 +159,7 @@ extension API {
         case .storageFull: throw .storageFull
         case .refused(.late):
             throw .unavailable(
-                "the task that stores the value was cancelled during this request; nothing was stored; try again")
+                "the internal task that stores this signal or file was cancelled during the request; nothing was stored; try again")
         case .refused(let refusal): throw problem(of: refusal, taskType: TaskSpec.waitType)
         }
     }

@@ -17,7 +17,7 @@ extension Route {
                 answers: [
                     .init(
                         status: 200,
-                        description: "Sent as soon as there is something to report, or when `wait` elapses.",
+                        description: "Returned as soon as there are tasks to run or stop, or when `wait` elapses.",
                         schema: "Leases"
                     )
                 ],
@@ -44,7 +44,7 @@ extension Route {
             .failed(try LeaseParser.failure(body))
         },
         end(
-            "wait", "Suspend a task until a delay, a signal or other tasks let it resume. This does not use a retry.",
+            "wait", "Suspend a task until a delay elapses, a signal is sent or other tasks finish. This does not use a retry.",
             body: "LeaseWait"
         ) { body throws(Problem) in
             .waits(try LeaseParser.suspension(body))

@@ -106,7 +106,7 @@ extension API {
         switch await service.submit(draft) {
         case .accepted(let accepted):
             guard let document = AcceptedWorkflowDocument(accepted, of: draft) else {
-                throw Problem(.internalError, "the node did not confirm every task in the workflow")
+                throw Problem(.internalError, "the node did not report whether every task in the workflow was accepted")
             }
             return json(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(document.id)"],

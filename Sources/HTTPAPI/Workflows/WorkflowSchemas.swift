@@ -138,9 +138,9 @@ extension Schemas {
             array(
                 object([
                     "index": count, "name": string,
-                    "task_type": described(nullable(string), "Null if the box contains several task types."),
+                    "task_type": described(nullable(string), "Null if this graph node (box) contains several task types."),
                     "role": workflowRole,
-                    "after": described(array(count), "Indexes of the boxes that this box depends on."),
+                    "after": described(array(count), "Indexes of the entries of `boxes` that this one depends on."),
                     "steps": workflowSteps,
                     "tasks": described(
                         array(object(["id": uuid, "name": string, "status": status])),

@@ -18,7 +18,7 @@ extension ViewKeeper {
         planned = nil
         salt = random.next()
         node.logger.info(
-            "cluster view installed",
+            "applied a new cluster configuration",
             metadata: [
                 "view": "\(view.number)", "members": "\(view.members.map(\.id.name))",
                 "voters": "\(view.voters.map(\.name))",

@@ -18,7 +18,7 @@ extension ViewKeeper {
     func outbid(_ other: View) {
         guard other.number > agreement.overriding else { return }
         node.logger.warning(
-            "other nodes forced a recovery, but this node's side has quorum and overrides it",
+            "overriding a recovery that other nodes forced, because this node's side of the partition has a quorum",
             metadata: ["theirs": "\(other.number)", "ours": "\(view?.number ?? 0)"])
         agreement.overriding = other.number
         reconsider()

@@ -26,9 +26,9 @@ extension ViewKeeper {
             case .noView: "this node has not joined a cluster"
             case .notNeeded(let living, let needed):
                 "recovery is not needed: the cluster has quorum (voters alive: \(living), required: \(needed))"
-            case .nothingLost: "nothing to give up: every task has a replica that is available or coming back"
+            case .nothingLost: "recovery is not needed: every task has a replica that is available or coming back"
             case .behind(let number, let name):
-                "this node is fetching a newer cluster view (\(number)) from \(name); try again"
+                "this node is fetching a newer cluster configuration (version \(number)) from \(name); try again"
             case .answered(let member):
                 "\(member.id.name) responds at \(member.profile.peer), although this node considers it dead; either gossip "
                     + "between them is blocked (UDP, \(member.profile.gossip)) or the cluster is running without this node, "
@@ -131,7 +131,7 @@ extension ViewKeeper {
         guard view.number == forcing.number else {
             return endForcing(
                 .failure(
-                    .failed("the cluster changed during the recovery (now at view \(view.number)); check its status")))
+                    .failed("the cluster changed during the recovery (now at configuration version \(view.number)); check its status")))
         }
         endForcing(.success(view))
     }

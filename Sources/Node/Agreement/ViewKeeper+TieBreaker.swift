@@ -41,14 +41,14 @@ extension ViewKeeper {
                 }
             case .granted(let number):
                 node.logger.warning(
-                    "won the Redis tie-breaker; continuing without the other node", metadata: ["view": "\(number)"])
+                    "won the Redis tiebreaker; continuing without the other node", metadata: ["view": "\(number)"])
                 handle(.claimGranted(number: number))
             case .taken(let number, let name):
                 // It is asked again and again; once is enough to say.
                 guard lastTaken != number else { break }
                 lastTaken = number
                 node.logger.warning(
-                    "the other node won the Redis tie-breaker; waiting for it",
+                    "the other node won the Redis tiebreaker; waiting for it",
                     metadata: ["view": "\(number)", "node": "\(name)"])
             case .changed:
                 reconsider()
@@ -63,7 +63,7 @@ extension ViewKeeper {
             tell(.answered(query, name))
         case .failure(let error):
             node.ignore(
-                "\(error)", at: .registry, "the tie-breaker is unavailable until Redis responds", isComplaint: false)
+                "\(error)", at: .registry, "the tiebreaker is unavailable until Redis responds", isComplaint: false)
             tell(.answered(query, nil))
         }
     }

@@ -222,7 +222,7 @@ final class ViewKeeper: @unchecked Sendable {
         case .install(let view):
             install(view)
         case .confirmed:
-            node.logger.info("cluster view confirmed", metadata: ["view": "\(view?.number ?? 0)"])
+            node.logger.info("a quorum confirmed the cluster configuration", metadata: ["view": "\(view?.number ?? 0)"])
             if let coldUntil = agreement.coldUntil {
                 node.logger.info(
                     "the whole cluster was down; waiting for the other voters to start",
@@ -238,7 +238,7 @@ final class ViewKeeper: @unchecked Sendable {
             tell(.claim(number: number, mark: mark))
         case .refused(let refusal, let name):
             node.logger.warning(
-                "rejected a cluster view message", metadata: ["from": "\(name)", "reason": "\(refusal)"])
+                "rejected a cluster configuration message", metadata: ["from": "\(name)", "reason": "\(refusal)"])
         }
     }
 
@@ -258,7 +258,7 @@ final class ViewKeeper: @unchecked Sendable {
             // More than was set aside: the node goes on with the view that it has, until there is room.
             if !isDiskFull {
                 node.logger.error(
-                    "cannot save the next cluster view: the disk is full", metadata: ["error": "\(error)"])
+                    "cannot save the new cluster configuration: the disk is full", metadata: ["error": "\(error)"])
             }
             isDiskFull = true
             _ = node.scheduler.schedule(after: Limits.viewRest) { [self, epoch] in
@@ -268,7 +268,7 @@ final class ViewKeeper: @unchecked Sendable {
         case .failure(let error):
             // Nothing that rests on this record is said: the node neither votes nor installs. It cannot go on like
             // this.
-            node.logger.critical("cannot write the cluster view to disk", metadata: ["error": "\(error)"])
+            node.logger.critical("cannot write the cluster configuration to disk", metadata: ["error": "\(error)"])
             node.colleagues.node.stopBecause("\(error)")
         }
     }

@@ -96,7 +96,7 @@ extension NodeService {
         func settle(_ item: Item, _ outcome: SubmissionOutcome) {
             outcomes[item.position] = (settled(item, outcome), item.sent?.ids ?? [])
         }
-        var reason = "the key is moving to another node"
+        var reason = "the task's idempotency, ordering or deduplication key is moving to another node"
         while !waiting.isEmpty {
             guard let view = node.view else {
                 reason = await unreadiness() ?? reason
@@ -223,21 +223,21 @@ extension NodeService {
             home: home.id, ids: items.flatMap { $0.sent?.ids ?? [] },
             isAgain: items.flatMap { Array(repeating: $0.isAgain, count: $0.count) }, specs: items.flatMap(\.specs))
         guard name == node.name || isAvailable(home, view) && node.peers[name] != nil else {
-            return .tryAgain("\(name), which owns the key, is down")
+            return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is down")
         }
         let reply: KeyedReply
         switch await node.call(.keyed, request, at: name, within: Limits.keyReply) {
         case .success(let answer): reply = answer
         case .failure(let error):
-            let reason = "cannot reach \(name), which owns the key (\(error.sentence))"
+            let reason = "cannot reach \(name), which owns the task's idempotency, ordering or deduplication key (\(error.sentence))"
             return error.mayHaveArrived ? .lost(reason) : .tryAgain(reason)
         }
         switch reply {
         case .decided(let decisions, let holders) where decisions.count == items.count:
             return .outcomes(zip(items, decisions).map { outcome(of: $1, about: $0.spec, name, holders, view) })
-        case .decided: return .lost("\(name), which owns the key, could not confirm the submission")
-        case .notHome, .moving: return .tryAgain("the key is moving to another node")
-        case .unavailable: return .tryAgain("\(name), which owns the key, is not accepting tasks right now")
+        case .decided: return .lost("\(name), which owns the task's idempotency, ordering or deduplication key, could not confirm the submission")
+        case .notHome, .moving: return .tryAgain("the task's idempotency, ordering or deduplication key is moving to another node")
+        case .unavailable: return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is not accepting tasks right now")
         case .full(let seconds): return .outcomes(items.map { _ in .refused(.full(retryAfter: Self.wait(seconds))) })
         case .keysFull(let seconds):
             return .outcomes(items.map { _ in .refused(.keysFull(name, retryAfter: Self.wait(seconds))) })

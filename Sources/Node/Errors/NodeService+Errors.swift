@@ -61,7 +61,7 @@ extension NodeService {
         }
         let replies: [StalledKeys?] = await together(owners.keys.sorted()) { [self] owner in
             let reply = await node.call(.stalledKeys, (), at: owner, within: .seconds(2))
-            return node.value(of: reply, at: .question, "the alerts omit the ordering keys of \(owner)")
+            return node.value(of: reply, at: .question, "alerts may omit blocked ordering keys on \(owner)")
         }
         var stalled = StalledKeys()
         for case let reply? in replies { stalled.add(reply.keys, total: reply.total) }

@@ -159,7 +159,7 @@ extension NodeService {
                 "apus_members", .gauge, "Cluster members as seen by this node, by state.", by: "state",
                 states(figures)),
             .gauge(
-                "apus_view_number", "Version of the cluster view (membership and settings) on this node.",
+                "apus_view_number", "Version of the cluster configuration (membership and settings) on this node.",
                 Double(view?.number ?? 0)),
             .gauge("apus_may_start", "Whether this node is allowed to start tasks.", figures.mayStart),
             .gauge(
@@ -257,7 +257,7 @@ extension NodeService {
                 "apus_loop_delay_seconds", "Event loop lag, sampled once per second.",
                 figures.counted.delays),
             .counter(
-                "apus_turns_total", "Scheduler iterations, each of which flushes the node's pending decisions.",
+                "apus_turns_total", "Iterations of this node's task scheduler.",
                 figures.counted.turns),
             Metric(
                 "apus_build_info", .gauge, "Always 1, with the Apus version as a label.",

@@ -105,7 +105,7 @@ extension PastKeeper {
         }
     }
 
-    private static let uncopied = "part of the history stays unreplicated for a minute"
+    private static let uncopied = "replication of the metrics history will be retried in a minute"
 
     /// Best effort: an answer is hidden if any node hides it.
     func tellOthers(_ purged: HiddenRuns) {

@@ -43,7 +43,7 @@ actor RegistryLink {
     var obstacle: String? {
         problem.map { "Redis is unavailable (\($0))" }
             ?? (founding.isAwaitedTold
-                ? "Redis lists an existing cluster, but none of its nodes responds, so start them" : nil)
+                ? "Redis lists an existing cluster, but none of its nodes responds; start those nodes" : nil)
             ?? (node.registry.storesResults ? nil : node.seedObstacle)
     }
 
@@ -70,7 +70,7 @@ actor RegistryLink {
         node.registry.unregister(node.identity) { [node] result in
             if case .failure(.unsupported) = result { return }
             guard case .failure(let error) = result, error != .stopped else { return }
-            node.ignore("\(error)", at: .registry, "others look for this node until its entry expires")
+            node.ignore("\(error)", at: .registry, "other nodes will try to contact this node until its Redis entry expires")
         }
     }
 

@@ -43,7 +43,7 @@ final class Replicas: @unchecked Sendable {
     var complaints: [String] {
         closed.keys.sorted().compactMap { id in
             closed[id].map {
-                "\(node.name) has taken its replica of ledger \(id) offline, because \($0.description); it is waiting for another replica. If none exists, "
+                "\(node.name) has taken its replica of some tasks (ledger \(id)) offline, because \($0.description); it is waiting for another replica. If none exists, "
                     + "stop \(node.name) and run `apus journal repair` to continue without that record"
             }
         }

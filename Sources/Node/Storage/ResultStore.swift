@@ -245,7 +245,7 @@ final class ResultStore: @unchecked Sendable {
             ? ", or use a shorter result_ttl"
             : node.registry.isConnected ? "" : ", or restore Redis so that results can move there"
         return [
-            "\(node.name) has no disk space for more large results (\(MessageText.count(kept.count, "result")) in \(room.bytes >> 20) MiB; as much again "
+            "\(node.name) has no disk space for more large results (\(MessageText.count(kept.count, "result")) in \(room.bytes >> 20) MiB; the same amount "
                 + "is reserved for the journal). Tasks with a result over \(node.configuration.inlineResultBytes >> 10) KiB "
                 + "fail with result_not_kept unless another node has space; free up disk space\(cure)"
         ]

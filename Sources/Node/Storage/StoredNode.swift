@@ -108,7 +108,7 @@ package struct StoredNode: Sendable {
         }
         for ledger in stored.ledgers.closed {
             logger.error(
-                "a ledger's replica is unreadable and was taken offline",
+                "the replica of a ledger (task partition) is unreadable and was taken offline",
                 metadata: ["ledger": "\(ledger.ledger)", "reason": "\(ledger.description)"])
         }
         let copies = stored.ledgers.copies

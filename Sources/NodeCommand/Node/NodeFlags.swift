@@ -292,7 +292,7 @@ struct MonitoringFlags: ParsableArguments {
     @Option(
         help: ArgumentHelp(
             """
-            Maximum number of queues with their own metrics. The first queues that the node sees get them. (default: \
+            Maximum number of queues with their own metrics. Further queues share the label `other`. (default: \
             50)
             """, valueName: "n"))
     var metricsQueues: String?

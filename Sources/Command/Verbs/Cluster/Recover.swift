@@ -90,7 +90,7 @@ struct RecoveryText {
     }
 
     var done: [String] {
-        let view = report.forcedView.map { " (membership view \($0))" } ?? ""
+        let view = report.forcedView.map { " (cluster configuration version \($0))" } ?? ""
         return ["Recovered: \(report.answeredBy) continues without the missing nodes\(view)."]
             + cost("Kept", "Abandoned")
     }
