@@ -161,7 +161,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
                         NodeName(String(decoding: bytes, as: UTF8.self)).map { .success($0) }
                             ?? .failure(
                                 .malformed(
-                                    "the quorum tie-breaker entry for view \(number) in Redis has no valid node name"))
+                                    "the tiebreaker entry for cluster configuration \(number) in Redis has no valid node name"
+                                ))
                     }
                 })
         }

@@ -36,7 +36,9 @@ struct RecoverTests {
 
     @Test func whatWasDoneIsTold() throws {
         let lines = RecoveryText(report: try report(needed: true, forced: "1500012")).done
-        #expect(lines[0] == "Recovered: node-1 continues without the missing nodes (cluster configuration version 1500012).")
+        #expect(
+            lines[0] == "Recovered: node-1 continues without the missing nodes (cluster configuration version 1500012)."
+        )
         #expect(lines.count == 3 && lines[2].hasPrefix("  Abandoned: tasks submitted to node-3"))
     }
 

@@ -67,14 +67,17 @@ extension ProcessTests {
                 try await cluster.await("the node says what is wrong") {
                     guard let status = try? await node.cluster() else { return false }
                     return status.warnings.contains {
-                        $0.contains("its replica of some tasks (ledger L1) offline") && $0.contains("apus journal repair")
+                        $0.contains("its replica of some tasks (ledger L1) offline")
+                            && $0.contains("apus journal repair")
                     }
                 }
                 try await node.kill()
 
                 let home = node.data + "-home"
                 let inspection = try await Binary.run(["journal", "inspect", node.data], home: home)
-                #expect(inspection.code == 1 && inspection.output.contains("cannot load some of its tasks (ledger L1)"), "\(inspection)")
+                #expect(
+                    inspection.code == 1 && inspection.output.contains("cannot load some of its tasks (ledger L1)"),
+                    "\(inspection)")
                 let asked = try await Binary.run(["journal", "repair", node.data], home: home)
                 #expect(asked.code == 1 && asked.output.contains("--yes"), "\(asked)")
                 let repaired = try await Binary.run(["journal", "repair", node.data, "--yes"], home: home)

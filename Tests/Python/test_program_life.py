@@ -303,7 +303,7 @@ def test_it_ends_in_time_though_the_nodes_are_gone(serve, tmp_path):
     finally:
         gone.process.kill()
         gone.process.wait()
-    worker.says("could not report an outcome")
+    worker.says("cannot report task results")
     begin = time.monotonic()
     worker.process.send_signal(signal.SIGTERM)
     assert worker.code(10) == 0 and time.monotonic() - begin < 4.5, worker.output

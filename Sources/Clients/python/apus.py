@@ -5090,7 +5090,8 @@ class LoopPosition:
             checkpoint["sums"] = self.state.sums
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
-            raise ValueError(f"the sums of apus.resume are {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
+            raise ValueError(
+                f"the `sums` argument of apus.resume is {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
         return typing.cast("dict[str, typing.Any]", json.loads(text))
 
 
@@ -6313,7 +6314,7 @@ class Reporter:
         return not unrecorded
 
     def handle_rejection(self, batch: list[Outcome], error: Refused) -> None:
-        log.error("the cluster rejected outcomes: %s", error)
+        log.error("the cluster rejected task results: %s", error)
         if len(batch) == 1:
             batch = [] if batch[0].is_replacement else [batch[0].replacement(error)]
         self.suspects.extend(batch)
@@ -6340,7 +6341,7 @@ class Reporter:
             body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
             return self.handle_verdicts(batch, await self.link.post("/api/leases/outcomes", body, 30, parse_verdicts))
         except Unavailable as error:
-            log.warning("could not report an outcome, and will retry: %s", error)
+            log.warning("cannot report task results; will retry: %s", error)
             self.requeue(batch)
             return False
         except Refused as error:
@@ -6680,7 +6681,7 @@ class LeaseSession(abc.ABC):
         if self._chunk_timer:
             self._chunk_timer.cancel()
         if unfinished := sum(not attempt.is_lost for attempt in self.attempts.values()):
-            log.warning("tasks that did not finish before the worker stopped will run elsewhere: %d", unfinished)
+            log.warning("the worker stopped with unfinished tasks (%d), which will run elsewhere", unfinished)
         for lease in list(self.attempts):
             self.finish(Outcome.released(lease))
         try:
@@ -6812,7 +6813,7 @@ class ThreadSession(LeaseSession):
                 continue
             first.overdue_ticks += 1
             if first.overdue_ticks == limit and self.runner.cancel(job):
-                log.warning("%s is still running %d s after its attempt ended, so it is cancelled", job.name, _STUCK_THREAD_SECONDS)
+                log.warning("%s is still running %d s after its attempt ended; cancelling it", job.name, _STUCK_THREAD_SECONDS)
             elif first.overdue_ticks == limit:
                 log.error("%s is still running %d s after its attempt ended, and keeps its slot\n%s",
                           job.name, _STUCK_THREAD_SECONDS, self.runner.stack(job))
@@ -7222,7 +7223,7 @@ class Step(Placeholder, typing.Generic[R]):
         if not isinstance(call, Call) or not call.promised:
             return call
         if not _copy_lists(call.promised).items() <= self._step_arguments.items():
-            raise ValueError(f"{self.ref}: a retried step can take only the same steps as arguments as its original call")
+            raise ValueError(f"{self.ref}: when a step is retried, any steps passed as arguments must be the same as in the original call")
         sources = {name: self._result_sources[name] for name in call.promised}
         return dataclasses.replace(call, payload=call.payload | {RESULTS_MEMBER: sources}, promised={})
 
@@ -7345,7 +7346,8 @@ class Workflow:
             step._group_parameter, step._body["after_group"] = longest, self._group(lists.pop(longest), step.ref)
         step._parents = parents()
         if len(step._parents) > _MAX_PARENTS:
-            raise ValueError(f"{step.ref}: waits for {len(step._parents)} tasks; the limit is one list of any length and {_MAX_PARENTS} others")
+            raise ValueError(
+                f"{step.ref}: waits for {len(step._parents)} tasks, but the limit is {_MAX_PARENTS} individual tasks plus one list of steps")
 
     def _group(self, steps: list[typing.Any], ref: str) -> str:
         """Puts the steps into a group, and returns its name."""
@@ -7520,7 +7522,7 @@ async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> No
     def encoded(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
         if isinstance(payload, Call):
             if task_type not in (None, payload.definition.name, *payload.definition.former):
-                raise TypeError(f"{ref} is of the type {task_type!r}, got a call of {payload.definition.name}")
+                raise TypeError(f"step {ref} has task type {task_type!r}, but the new payload is a call to {payload.definition.name}")
             task_type, payload = payload.definition.name, payload.body["payload"]
         if task_type is None and type(current_codec()) is not PlainCodec:
             raise ValueError(f"the codec needs the type of step {ref!r}, which the workflow does not list: pass a call, or retry the step by its id")
@@ -7589,7 +7591,7 @@ def resubmit_items(context: Context, items: list[typing.Any]) -> None:
         return
     client = context._client
     if len(received) == 1 or not client:
-        raise Failure("the function could not handle its item", type="item_failed")
+        raise Failure("the function passed the task's item to again(), so the attempt failed", type="item_failed")
     task = client.task(context.id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
     for position in positions:
@@ -7612,7 +7614,7 @@ def _item_positions(items: list[typing.Any], received: list[typing.Any]) -> list
     for item in items:
         candidates = unused.get(id(item)) or next((unused[id(other)] for other in received if unused[id(other)] and other == item), None)
         if not candidates:
-            raise ValueError("again() accepts only items from the list that the function received, each no more often than it occurs in that list")
+            raise ValueError("again() accepts only items from the list that the function received, and at most as many times as they occur in it")
         positions.append(candidates.popleft())
     return positions
 

@@ -138,7 +138,10 @@ extension Schemas {
         "Restored": object([
             "settings": described(count, "The number of settings that changed."), "keys": count, "tasks": count,
             "workflows": count,
-            "known": described(count, "Tasks and workflows that were skipped because the cluster already has them, or has already finished them."),
+            "known": described(
+                count,
+                "Tasks and workflows that were skipped because the cluster already has them, or has already finished them."
+            ),
             "failed": described(
                 count, "Unfinished tasks that were imported as failed because they must not run again."),
             "paused": described(array(string), "The queues that were paused because `paused` was set."),

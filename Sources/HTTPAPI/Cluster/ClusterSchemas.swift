@@ -54,7 +54,8 @@ extension Schemas {
         "takeovers": array(
             object([
                 "ledger": count, "term": count, "from": string, "to": string, "at": time, "recovered": count,
-                "last_heard": described(nullable(time), "When the new owner of the tasks last heard from the old owner."),
+                "last_heard": described(
+                    nullable(time), "When the new owner of the tasks last heard from the old owner."),
                 "decided_at": described(
                     nullable(time),
                     "When the new owner detected the failure. Null if it learned of it from a membership change."),
@@ -116,7 +117,8 @@ extension Schemas {
             "Event loop iteration times since the node started: p99.9 (`usual`) and maximum "
                 + "(`longest`). The `work` fields exclude time spent waiting for a CPU core."),
         "may_start": described(
-            nullable(boolean), "Whether the node is allowed to start tasks, which requires recent contact with a quorum."),
+            nullable(boolean),
+            "Whether the node is allowed to start tasks, which requires recent contact with a quorum."),
         "reaches_majority": nullable(boolean),
         "unready": described(
             nullable(string), "Why the node rejects submissions. Null if it accepts them or did not respond."),
@@ -140,10 +142,12 @@ extension Schemas {
                     boolean, "True if the node is reachable but has a different data directory than before."),
             ])),
         "lost_ledgers": described(
-            array(recoveryLedger), "Ledgers (task partitions) with no up-to-date replica available. Recovery abandons their tasks."),
+            array(recoveryLedger),
+            "Ledgers (task partitions) with no up-to-date replica available. Recovery abandons their tasks."),
         "kept_ledgers": array(recoveryLedger),
         "forced_view": described(
-            nullable(count), "The version of the cluster configuration that the recovery created. Null if no recovery took place."),
+            nullable(count),
+            "The version of the cluster configuration that the recovery created. Null if no recovery took place."),
     ])
 
     private static let health = object([

@@ -127,7 +127,9 @@ extension Schemas {
                     string, "The cause, with each number, time, ID and quoted string replaced by `*`."),
                 "place": nullable(string), "failed": described(count, "Dead letters with this error."),
                 "retrying": described(count, "Tasks waiting to retry after this error."),
-                "attempts": described(count, "Failed attempts with this error, counted by the nodes that currently own the tasks."), "first": time,
+                "attempts": described(
+                    count, "Failed attempts with this error, counted by the nodes that currently own the tasks."),
+                "first": time,
                 "last": time,
                 "minutes": described(
                     array(count), "Failed attempts per minute over the last hour, oldest first."),

@@ -31,7 +31,8 @@ extension Schemas {
         "totals": array(
             pastFigures(and: [
                 "name": string,
-                "worst_at": described(nullable(time), "The time of the row in which any node had the highest p95 run time."),
+                "worst_at": described(
+                    nullable(time), "The time of the row in which any node had the highest p95 run time."),
             ])),
         "marks": array(
             object([
@@ -59,7 +60,8 @@ extension Schemas {
     private static let endedTasks = object([
         "tasks": array(endedTask),
         "next_cursor": described(
-            nullable(string), "The cursor for the next page, or null on the last page. It can be set even if this page is not full."),
+            nullable(string),
+            "The cursor for the next page, or null on the last page. It can be set even if this page is not full."),
         "searched_until": described(
             nullable(time),
             "The search covered all tasks that finished after this time. Null if it covered the whole archive."),

@@ -159,7 +159,8 @@ extension API {
         case .storageFull: throw .storageFull
         case .refused(.late):
             throw .unavailable(
-                "the internal task that stores this signal or file was cancelled during the request; nothing was stored; try again")
+                "the internal task that stores this signal or file was cancelled during the request; nothing was stored; try again"
+            )
         case .refused(let refusal): throw problem(of: refusal, taskType: TaskSpec.waitType)
         }
     }

@@ -44,7 +44,8 @@ extension Route {
             .failed(try LeaseParser.failure(body))
         },
         end(
-            "wait", "Suspend a task until a delay elapses, a signal is sent or other tasks finish. This does not use a retry.",
+            "wait",
+            "Suspend a task until a delay elapses, a signal is sent or other tasks finish. This does not use a retry.",
             body: "LeaseWait"
         ) { body throws(Problem) in
             .waits(try LeaseParser.suspension(body))

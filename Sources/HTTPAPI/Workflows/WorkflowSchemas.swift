@@ -138,7 +138,8 @@ extension Schemas {
             array(
                 object([
                     "index": count, "name": string,
-                    "task_type": described(nullable(string), "Null if this graph node (box) contains several task types."),
+                    "task_type": described(
+                        nullable(string), "Null if this graph node (box) contains several task types."),
                     "role": workflowRole,
                     "after": described(array(count), "Indexes of the entries of `boxes` that this one depends on."),
                     "steps": workflowSteps,

@@ -131,7 +131,9 @@ extension ViewKeeper {
         guard view.number == forcing.number else {
             return endForcing(
                 .failure(
-                    .failed("the cluster changed during the recovery (now at configuration version \(view.number)); check its status")))
+                    .failed(
+                        "the cluster changed during the recovery (now at configuration version \(view.number)); check its status"
+                    )))
         }
         endForcing(.success(view))
     }

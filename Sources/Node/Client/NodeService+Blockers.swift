@@ -11,7 +11,8 @@ extension NodeService {
         // After a failover, the first task can stay blocked until the new owner has scanned it.
         guard count > 0 else {
             return Explanation(
-                reason: .order, detail: "No earlier task is ahead of this one, so it will be unblocked shortly.", ahead: 0)
+                reason: .order, detail: "No earlier task is ahead of this one, so it will be unblocked shortly.",
+                ahead: 0)
         }
         let spec = inspection.record.spec
         var scope = "with ordering key \"\(spec.orderingKey ?? "")\""

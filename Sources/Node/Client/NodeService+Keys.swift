@@ -229,15 +229,23 @@ extension NodeService {
         switch await node.call(.keyed, request, at: name, within: Limits.keyReply) {
         case .success(let answer): reply = answer
         case .failure(let error):
-            let reason = "cannot reach \(name), which owns the task's idempotency, ordering or deduplication key (\(error.sentence))"
+            let reason =
+                "cannot reach \(name), which owns the task's idempotency, ordering or deduplication key (\(error.sentence))"
             return error.mayHaveArrived ? .lost(reason) : .tryAgain(reason)
         }
         switch reply {
         case .decided(let decisions, let holders) where decisions.count == items.count:
             return .outcomes(zip(items, decisions).map { outcome(of: $1, about: $0.spec, name, holders, view) })
-        case .decided: return .lost("\(name), which owns the task's idempotency, ordering or deduplication key, could not confirm the submission")
-        case .notHome, .moving: return .tryAgain("the task's idempotency, ordering or deduplication key is moving to another node")
-        case .unavailable: return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is not accepting tasks right now")
+        case .decided:
+            return .lost(
+                "\(name), which owns the task's idempotency, ordering or deduplication key, could not confirm the submission"
+            )
+        case .notHome, .moving:
+            return .tryAgain("the task's idempotency, ordering or deduplication key is moving to another node")
+        case .unavailable:
+            return .tryAgain(
+                "\(name), which owns the task's idempotency, ordering or deduplication key, is not accepting tasks right now"
+            )
         case .full(let seconds): return .outcomes(items.map { _ in .refused(.full(retryAfter: Self.wait(seconds))) })
         case .keysFull(let seconds):
             return .outcomes(items.map { _ in .refused(.keysFull(name, retryAfter: Self.wait(seconds))) })

@@ -98,7 +98,8 @@ extension NodeService {
         let best = await together(Set(view.ledgers.map(\.primary.name)).sorted()) { [self] owner in
             let answer = await node.call(
                 .visit, question, at: owner, within: Limits.freshOfferTimeout + node.distances.allowance(to: owner))
-            return node.value(of: answer, at: .question, "the worker's lease request skips the tasks owned by \(owner)")?.offers?
+            return node.value(
+                of: answer, at: .question, "the worker's lease request skips the tasks owned by \(owner)")?.offers?
                 .tasks.first
                 .map {
                     (owner: owner, offer: $0)
@@ -121,7 +122,8 @@ extension NodeService {
         let visits = portions.map { ($0, round.visit($0, isNews: news.contains($0.owner))) }
         let grants = await together(visits) { [self] portion, visit in
             let answer = await node.call(.visit, visit, at: portion.owner, within: Limits.visitPatience)
-            let grant = node.value(of: answer, at: .question, "the worker's lease request skips the tasks owned by \(portion.owner)")
+            let grant = node.value(
+                of: answer, at: .question, "the worker's lease request skips the tasks owned by \(portion.owner)")
             if portion.wanted > 0 { await actors.desk.visited(portion, for: interest, grant) }
             return grant
         }

@@ -70,7 +70,8 @@ actor RegistryLink {
         node.registry.unregister(node.identity) { [node] result in
             if case .failure(.unsupported) = result { return }
             guard case .failure(let error) = result, error != .stopped else { return }
-            node.ignore("\(error)", at: .registry, "other nodes will try to contact this node until its Redis entry expires")
+            node.ignore(
+                "\(error)", at: .registry, "other nodes will try to contact this node until its Redis entry expires")
         }
     }
 

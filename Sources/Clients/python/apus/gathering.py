@@ -40,7 +40,7 @@ def resubmit_items(context: Context, items: list[typing.Any]) -> None:
         return
     client = context._client
     if len(received) == 1 or not client:
-        raise Failure("the function could not handle its item", type="item_failed")
+        raise Failure("the function passed the task's item to again(), so the attempt failed", type="item_failed")
     task = client.task(context.id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
     for position in positions:
@@ -63,6 +63,6 @@ def _item_positions(items: list[typing.Any], received: list[typing.Any]) -> list
     for item in items:
         candidates = unused.get(id(item)) or next((unused[id(other)] for other in received if unused[id(other)] and other == item), None)
         if not candidates:
-            raise ValueError("again() accepts only items from the list that the function received, each no more often than it occurs in that list")
+            raise ValueError("again() accepts only items from the list that the function received, and at most as many times as they occur in it")
         positions.append(candidates.popleft())
     return positions

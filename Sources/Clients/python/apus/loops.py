@@ -121,5 +121,6 @@ class LoopPosition:
             checkpoint["sums"] = self.state.sums
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
-            raise ValueError(f"the sums of apus.resume are {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
+            raise ValueError(
+                f"the `sums` argument of apus.resume is {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
         return typing.cast("dict[str, typing.Any]", json.loads(text))

@@ -248,7 +248,7 @@ def _log_failures(outcomes: _Outcomes) -> None:
         if failure.retry_delay is None:
             apus.log.error("row %d of apus_outbox was rejected and stays in the table: %s", id, failure.problem)
     if delayed := [(id, failure.problem) for id, failure in failures if failure.retry_delay is not None]:
-        apus.log.warning("rows of apus_outbox that will be retried: %d. Row %d: %s", len(delayed), *delayed[0])
+        apus.log.warning("will retry rows of apus_outbox (%d in total); row %d failed with: %s", len(delayed), *delayed[0])
 
 
 def _describe(error: Exception) -> str:

@@ -115,7 +115,7 @@ class Step(Placeholder, typing.Generic[R]):
         if not isinstance(call, Call) or not call.promised:
             return call
         if not _copy_lists(call.promised).items() <= self._step_arguments.items():
-            raise ValueError(f"{self.ref}: a retried step can take only the same steps as arguments as its original call")
+            raise ValueError(f"{self.ref}: when a step is retried, any steps passed as arguments must be the same as in the original call")
         sources = {name: self._result_sources[name] for name in call.promised}
         return dataclasses.replace(call, payload=call.payload | {RESULTS_MEMBER: sources}, promised={})
 
@@ -238,7 +238,8 @@ class Workflow:
             step._group_parameter, step._body["after_group"] = longest, self._group(lists.pop(longest), step.ref)
         step._parents = parents()
         if len(step._parents) > _MAX_PARENTS:
-            raise ValueError(f"{step.ref}: waits for {len(step._parents)} tasks; the limit is one list of any length and {_MAX_PARENTS} others")
+            raise ValueError(
+                f"{step.ref}: waits for {len(step._parents)} tasks, but the limit is {_MAX_PARENTS} individual tasks plus one list of steps")
 
     def _group(self, steps: list[typing.Any], ref: str) -> str:
         """Puts the steps into a group, and returns its name."""
@@ -413,7 +414,7 @@ async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> No
     def encoded(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
         if isinstance(payload, Call):
             if task_type not in (None, payload.definition.name, *payload.definition.former):
-                raise TypeError(f"{ref} is of the type {task_type!r}, got a call of {payload.definition.name}")
+                raise TypeError(f"step {ref} has task type {task_type!r}, but the new payload is a call to {payload.definition.name}")
             task_type, payload = payload.definition.name, payload.body["payload"]
         if task_type is None and type(current_codec()) is not PlainCodec:
             raise ValueError(f"the codec needs the type of step {ref!r}, which the workflow does not list: pass a call, or retry the step by its id")

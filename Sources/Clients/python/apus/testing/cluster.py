@@ -115,7 +115,8 @@ class Cluster:
                 for each in tasks:
                     self._ledger.begin(each)
             yield tasks, definition, registry
-        raise RuntimeError(f"tasks keep submitting each other: {_MAX_ATTEMPTS_PER_RUN} attempts ran, the last of {task and task.spec.task_type!r}")
+        raise RuntimeError(
+            f"tasks keep submitting each other: {_MAX_ATTEMPTS_PER_RUN} attempts ran, and the last had task type {task and task.spec.task_type!r}")
 
     def _clock_stops(self, duration: datetime.timedelta) -> collections.abc.Iterator[None]:
         """Moves the clock, and yields at each time when something becomes due."""
@@ -158,7 +159,7 @@ class Cluster:
         if hasattr(task, "module_path"):
             task = importlib.import_module("apus.django.handlers").task_type_of(task.module_path)
         if not isinstance(task, str) and not hasattr(task, "definition"):
-            raise TypeError(f"submitted takes a task function or the name of a task type, got {task!r:.80}")
+            raise TypeError(f"submitted() takes a task function or the name of a task type, got {task!r:.80}")
         definition = getattr(task, "definition", None)
         names = (definition.name, *definition.former) if definition else (task,)
         payloads = [current_codec().read(json.loads(known.spec.payload)) for known in self._tasks if known.spec.task_type in names]

@@ -119,7 +119,7 @@ class ProcessSession(LeaseSession):
         self.available = [other for other in self.available if other is not process]
         attempts = self.attempts_of(process)
         if attempts and process.killed_at == math.inf:
-            log.warning("process %d died with %d tasks: %s", process.pid, len(attempts), reason)
+            log.warning("process %d died with tasks still running (%d): %s", process.pid, len(attempts), reason)
         for attempt in attempts:
             task = asyncio.create_task(self._finish_orphan(attempt, reason if process.killed_at == math.inf else ""))
             self._background.add(task)
@@ -168,7 +168,7 @@ class ProcessSession(LeaseSession):
             # Other tasks in the async process may finish first, unless they are blocked, too.
             may_kill = self.role == SYNC or process.page.is_blocked or all(other in stuck for other in self.attempts_of(process))
             if attempt.overdue_ticks == limit:
-                log.error("%s is still running %d s after its attempt was stopped (%s): its process is killed%s",
+                log.error("%s is still running %d s after its attempt was stopped (%s); killing its process%s",
                           attempt.name, KILL_AFTER_SECONDS, attempt.stop_reason, "" if may_kill else " once its other tasks have finished")
             if may_kill and process.killed_at == math.inf:
                 self.retire(process)
@@ -183,7 +183,7 @@ class ProcessSession(LeaseSession):
                 process.exit_ticks += 1
                 seconds = KILL_AFTER_SECONDS if process.was_interrupted else max(KILL_AFTER_SECONDS, self.table.settings.stop_seconds)
                 if process.exit_ticks >= seconds / TICK_SECONDS:
-                    log.warning("process %d did not exit within %g s, so it is killed", process.pid, seconds)
+                    log.warning("process %d did not exit within %g s; killing it", process.pid, seconds)
                     process.kill()
 
     def _send_jobs(self, process: Process, attempts: list[Attempt]) -> None:

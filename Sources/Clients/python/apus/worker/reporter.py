@@ -84,7 +84,7 @@ class Reporter:
         return not unrecorded
 
     def handle_rejection(self, batch: list[Outcome], error: Refused) -> None:
-        log.error("the cluster rejected outcomes: %s", error)
+        log.error("the cluster rejected task results: %s", error)
         if len(batch) == 1:
             batch = [] if batch[0].is_replacement else [batch[0].replacement(error)]
         self.suspects.extend(batch)
@@ -111,7 +111,7 @@ class Reporter:
             body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
             return self.handle_verdicts(batch, await self.link.post("/api/leases/outcomes", body, 30, parse_verdicts))
         except Unavailable as error:
-            log.warning("could not report an outcome, and will retry: %s", error)
+            log.warning("cannot report task results; will retry: %s", error)
             self.requeue(batch)
             return False
         except Refused as error:

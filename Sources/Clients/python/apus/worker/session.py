@@ -344,7 +344,7 @@ class LeaseSession(abc.ABC):
         if self._chunk_timer:
             self._chunk_timer.cancel()
         if unfinished := sum(not attempt.is_lost for attempt in self.attempts.values()):
-            log.warning("tasks that did not finish before the worker stopped will run elsewhere: %d", unfinished)
+            log.warning("the worker stopped with unfinished tasks (%d), which will run elsewhere", unfinished)
         for lease in list(self.attempts):
             self.finish(Outcome.released(lease))
         try:

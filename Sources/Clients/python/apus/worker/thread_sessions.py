@@ -91,7 +91,7 @@ class ThreadSession(LeaseSession):
                 continue
             first.overdue_ticks += 1
             if first.overdue_ticks == limit and self.runner.cancel(job):
-                log.warning("%s is still running %d s after its attempt ended, so it is cancelled", job.name, _STUCK_THREAD_SECONDS)
+                log.warning("%s is still running %d s after its attempt ended; cancelling it", job.name, _STUCK_THREAD_SECONDS)
             elif first.overdue_ticks == limit:
                 log.error("%s is still running %d s after its attempt ended, and keeps its slot\n%s",
                           job.name, _STUCK_THREAD_SECONDS, self.runner.stack(job))
