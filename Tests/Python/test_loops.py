@@ -91,6 +91,6 @@ def test_an_async_handler_that_goes_on_after_its_attempt_is_cancelled(run, node)
         """)
     for _ in range(2):
         assert node.ended(node.submit("await", timeout=1, max_retries=0))["error"]["type"] == "timeout"
-    program.says("it is cancelled")
+    program.says("after its attempt ended; cancelling it")
     program.says("its connection is closed")
     assert program.process.poll() is None, program.output
