@@ -32,7 +32,9 @@ struct TaskOptions: ParsableArguments {
     @Option(help: .duration("The maximum delay between retries."), transform: OptionValue.seconds)
     var backoffMax: Double?
 
-    @Option(help: ArgumentHelp("The random share of each retry delay, from 0 to 1.", valueName: "fraction"))
+    @Option(
+        help: ArgumentHelp(
+            "The fraction by which each retry delay varies at random, from 0 to 1.", valueName: "fraction"))
     var backoffJitter: Double?
 
     @Option(help: .duration("Expire the task if it has not started within this time."), transform: OptionValue.seconds)

@@ -8,7 +8,7 @@ struct TokenVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "tokens", abstract: "Manage API tokens and authentication.",
         discussion:
-            "These commands authenticate with APUS_TOKEN or, if it is not set, with the admin token derived from APUS_CLUSTER_KEY.",
+            "These commands authenticate with APUS_TOKEN or, if it is not set, with the root token derived from APUS_CLUSTER_KEY.",
         subcommands: [ListTokens.self, GetToken.self, Add.self, Revoke.self, Require.self, Relax.self, Link.self],
         defaultSubcommand: ListTokens.self, aliases: ["token"])
 
@@ -170,7 +170,7 @@ extension TokenVerb {
 
     struct Require: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Require a token on all non-loopback nodes.")
+            abstract: "Require a token on all nodes that accept remote connections.")
 
         @Flag(help: "Continue even if unauthenticated requests arrived in the last hour.")
         var yes = false

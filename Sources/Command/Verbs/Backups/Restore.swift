@@ -49,7 +49,7 @@ struct Restore<LineDecoder: BackupDecoder>: AsyncParsableCommand {
         say("Restored \(counts).")
         if report.known > 0 {
             say(
-                "Skipped \(counted(report.known, "task or workflow", plural: "tasks and workflows")) that the cluster already knows."
+                "Skipped \(counted(report.known, "task or workflow", plural: "tasks and workflows")) that the cluster already has or has finished."
             )
         }
         say(report.settingLines)
