@@ -262,8 +262,8 @@ def test_which_deploy_made_the_mails_fail(shop, page, span):
     page.open(shop.url, f"#types/mail?span={span}")
     marks = "return [...document.querySelectorAll('.marked')].map(mark => mark.textContent)"
     until(lambda: page.script(marks) == ["mailer 7"] * 4, "each plot has this deploy, and none of other types")
-    assert page.script("""return [...document.querySelectorAll(".plot")].every(plot => [...plot.querySelectorAll(".marked")]
-        .every(label => label.getBoundingClientRect().bottom < plot.querySelector(".line").getBoundingClientRect().top))"""), "labels cover data"
+    assert page.script("""return [...document.querySelectorAll(".marked")].every(label => [...label.closest("svg").querySelectorAll(".level")]
+        .every(level => label.getBoundingClientRect().bottom < level.getBoundingClientRect().top))"""), "a label is inside the plot area"
     if span == "hour":
         page.row("mailer 7", "40%", "× slower")
         page.row("Earlier", " 0% ")

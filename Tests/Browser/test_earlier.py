@@ -28,7 +28,7 @@ def test_the_page_goes_on_at_a_node_of_the_last_release(mixed, page):
     page.open(mixed.address["node-1"], "#tasks")
     page.says(".toolbar", "Waiting")
     mixed.end("node-1")
-    page.says(".source", "node-1 is")
+    until(lambda: page.text(".source").endswith(("node-2", "node-3")), "the page connects to an older node")
     page.row("sleep", "Starts in")
     mixed.ask("node-2", f"/api/tasks/{later}", {"run_at": None}, "PATCH")
     page.row("Completed", "sleep")

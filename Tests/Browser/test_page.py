@@ -18,9 +18,9 @@ def test_markup_is_text_everywhere(cluster, page):
     flow = cluster.ask("node-1", "/api/workflows", {"name": MARKUP, "tasks": [{"ref": MARKUP, "task_type": "echo", "payload": MARKUP}]})["id"]
     page.open(cluster.address["node-1"])
     page.script("window.violations = []; addEventListener('securitypolicyviolation', event => violations.push(event.violatedDirective))")
-    meta = urllib.parse.quote(f"{MARKUP}={MARKUP}")
-    for place in ("#errors", f"#tasks/{id}", f"#tasks?meta={meta}", "#workflows", f"#workflows/{flow}",
-                  f"#queues/{urllib.parse.quote(MARKUP, safe='')}"):
+    quoted = urllib.parse.quote(MARKUP, safe="")
+    for place in ("#errors", f"#tasks/{id}", f"#tasks?text={quoted}", f"#tasks?since={quoted}", "#workflows", f"#workflows/{flow}",
+                  f"#queues/{quoted}"):
         page.script("location.hash = arguments[0]", place)
         until(lambda: MARKUP in page.script("return document.querySelector('main').textContent"), f"{place} shows it as it is")
         assert not page.find("main img"), place

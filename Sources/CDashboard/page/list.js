@@ -70,7 +70,7 @@ export function list(
     ]]];
   }
   const inputs = fields.map(([name, title, kind], i) => field(title, { name, ...!i && { type: "search" } }, kind));
-  const range = timed && timeFilter(timed, (changes) => go(changes));
+  const range = timed ? timeFilter(timed, (changes) => go(changes)) : null;
   const bar = h(
     "div.toolbar",
     { on: { change: typed, input: typed } },
