@@ -33,6 +33,8 @@ enum Ending: Sendable {
             self = .failed(type: "retry_after", message: error.description, isRetryable: true, after: error.delay)
         } catch {
             var (type, message) = ("\(Swift.type(of: error))", "\(error)")
+            // Filters on the error type must keep matching, so this error is reported under its released name.
+            if error is WaitTimedOut { type = "StillOpen" }
             if !task.isReadable, let error = error as? DecodingError {
                 type = "invalid_payload"
                 message = "cannot decode the payload of task type \"\(task.taskType)\": \(error.problem)"

@@ -83,6 +83,9 @@ class Plan:
 
     def process_tests(self, first_tier: bool) -> list[Step]:
         suites = {test.split("/")[1] for test in self._swift_tests() if test.startswith("ProcessTests.")}
+        # A test outside the ProcessTests suite would match no step, and silently never run.
+        strays = [test for test in self._swift_tests() if test.startswith("ProcessTests.") and not test.startswith("ProcessTests.ProcessTests/")]
+        assert not strays, f"declare these tests in an extension of ProcessTests: {strays}"
         assert self.pattern or suites >= FIRST_TIER_SUITES, f"these suites do not exist: {FIRST_TIER_SUITES - suites}"
         return [
             with_constraints(self._swift_step(f"ProcessTests/{suite}", rf"^ProcessTests\.ProcessTests/{suite}/", Load.WAITING), suite)
