@@ -102,7 +102,7 @@ def test_handlers_read_and_store_files_of_the_cluster(node, tmp_path):
         ("image", {**resize, "input": {"file_id": dot, "file": "a"}}, "exactly one of"),
         ("image", {**resize, "input": {"file_id": dot}, "output": "file", "file_ttl": 5}, "payload.file_ttl applies only to"),
         ("data", {"input": {"format": "csv", "file_id": no_file}}, f"file {no_file} does not exist"),
-        ("email", {"to": "a@example.org", "attachments": [{"file_id": dot}]}, "filename is missing"),
+        ("email", {"to": "a@example.org", "attachments": [{"file_id": dot}]}, "filename is required"),
         ("email", {"to": "a@example.org", "attachments": [{"file_id": table, "content_base64": ""}]}, "cannot be combined with"),
         ("email", {"to": "a@example.org", "attachments": [{"file_id": large}]}, "attachments exceed the message size limit"),
     ]:

@@ -245,7 +245,7 @@ def test_an_orderly_stop_is_no_loss_and_key_status_names_the_node(nodes, tmp_pat
     nodes.stop("a")
     assert nodes.task(task)["node"] != "a"
     assert "a failed" not in verb(nodes.urls[1], "status")[1]
-    until(lambda: "the keys of a are unknown" in verb(nodes.urls[1], "key", "status")[1], "the stopped node is named")
+    until(lambda: "The keys of a are unknown" in verb(nodes.urls[1], "key", "status")[1], "the stopped node is named")
 
 
 def test_status_does_not_wait_for_nodes_that_are_back_with_empty_disks(nodes, tmp_path):
