@@ -5,7 +5,7 @@ import signal
 
 from conftest import moment, until
 
-DONE = "return Number(document.querySelector('.figure:nth-child(1) strong').textContent)"
+DONE = "return Number(document.querySelector('.figure:nth-child(1) strong').textContent) || 0"
 TOLD = "return document.querySelectorAll('.phases .told:not([hidden])').length === 5"
 
 
