@@ -56,6 +56,9 @@ import Testing
         try check({ $0.text = "der-47" }, { texts($0).contains("ORDER-4711") })
         try check({ $0.text = "GRÖß" }, { texts($0).contains { $0.contains("röße") } })
         try check({ $0.text = String(one.key.id.description.prefix(11)).uppercased() }, { $0 == one })
+        let shortID = String(one.key.id.description.suffix(8))
+        try check(
+            { $0.text = shortID }, { [$0.key.id, $0.workflow].contains { $0?.description.hasSuffix(shortID) == true } })
         try check({ $0.text = step.workflow?.description }, { $0 == step })
         try check({ ($0.statuses, $0.queue) = (3 << 4, "Mail") }, { $0.status < 6 && $0.queue == "Mail" })
         try check({ $0.taskType = "a" }, { $0.taskType == "a" })

@@ -17,7 +17,8 @@ extension Route {
             .query(
                 "text", ["type": "string", "maxLength": .integer(Int64(Limits.endedTextBytes))],
                 "Only tasks whose type, queue, metadata, keys, worker, submitter or error contain this string "
-                    + "(case-insensitive), or whose task ID or workflow ID starts with it."),
+                    + "(case-insensitive), or whose task ID or workflow ID starts with it or has it as its last 8 characters."
+            ),
             .query(
                 "status", ["type": "array", "items": Schemas.ends, "minItems": 1],
                 "Only tasks with one of these comma-separated statuses."),

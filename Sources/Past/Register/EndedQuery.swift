@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// Which lines of the register are wanted.
 public struct EndedQuery: Hashable, Sendable {
-    /// A part of any text of the line, in either case; or the beginning of its id, or of that of its workflow.
+    /// A case-insensitive substring of any text field, or a prefix or the last 8 digits of the task's or workflow's ID.
     public var text: String?
     /// A bit for the raw value of each status; 0: all.
     public var statuses: UInt64 = 0

@@ -11,6 +11,8 @@ struct LineFilter {
     private let isASCII: Bool
     /// The ids that begin with the text; nil: none does.
     private let ids: ClosedRange<TaskID>?
+    /// Set if the text could be a short ID, which is the last 8 hexadecimal digits of an ID.
+    private let shortID: UInt32?
 
     init(_ query: EndedQuery) {
         statuses = query.statuses
@@ -23,6 +25,11 @@ struct LineFilter {
         let first = TaskID(wanted + "00000000-0000-0000-0000-000000000000".dropFirst(text.count))
         let last = TaskID(wanted + "ffffffff-ffff-ffff-ffff-ffffffffffff".dropFirst(text.count))
         ids = first.flatMap { first in last.map { first...$0 } }
+        shortID = text.count == 8 ? UInt32(wanted, radix: 16) : nil
+    }
+
+    private func matches(_ id: TaskID) -> Bool {
+        ids?.contains(id) == true || UInt32(truncatingIfNeeded: id.low) == shortID
     }
 
     /// - Parameters:
@@ -33,10 +40,10 @@ struct LineFilter {
         guard statuses == 0 || statuses >> UInt64(status) & 1 == 1 else { return false }
         _ = try line.number()
         if try line.flag() { _ = try line.number() }
-        var hasText = text.isEmpty || ids?.contains(id) == true
+        var hasText = text.isEmpty || matches(id)
         if try line.flag() {
             let workflow = try line.id()
-            hasText = hasText || ids?.contains(workflow) == true
+            hasText = hasText || matches(workflow)
         }
         func next() throws(Garbled) -> UnsafeBufferPointer<UInt8> {
             let found = UnsafeBufferPointer(rebasing: file[try line.textRange()])
