@@ -9,6 +9,9 @@ import Glibc
 ///
 /// Writes are whole blocks. The last one is written again with each append, as the page cache would do it.
 ///
+/// Only the last journal segment is padded, and only until its node stops gracefully. The padding needs no new format,
+/// because older releases truncate it as an incomplete write.
+///
 /// `@unchecked`: not thread-safe; `DiskVolume` uses it from one thread after the other.
 final class PaddedFile: @unchecked Sendable {
     private static let block = 4096

@@ -1,15 +1,22 @@
 public import ApusPrimitives
 
-/// Nodes that speak to this one, and belong to another cluster of the same name: where a node has died another one may have
-/// its address now, and two clusters that merge lose what one of them holds.
+/// Records *strangers*: nodes that send gossip to this node but belong to another cluster with the same name. An
+/// unrelated node may have the address of a dead member, and two clusters that merge lose the data of one. Every
+/// datagram therefore names the sender's cluster.
 ///
-/// | who speaks | to a node of a cluster | to one of none |
+/// | Sender | Receiver has a cluster | Receiver has no cluster |
 /// | --- | --- | --- |
-/// | a node of the same cluster, or both of none | is heard | is heard |
-/// | one of another cluster | is a stranger | is heard if it was asked, or is known: this node joins its cluster |
-/// | one of none | may join, and no more, unless it is known; it is no stranger | is heard |
+/// | same cluster, or neither has one | accepted | accepted |
+/// | another cluster | a stranger | accepted if the receiver contacted or knows the sender; the receiver joins that cluster |
+/// | no cluster | not a stranger, but may only join, unless it is known | accepted |
 ///
-/// So a node joins only whom it has asked itself, and nobody because he greets it.
+/// A node therefore joins only a cluster that it contacted itself: through its seeds or the nodes listed in Redis, and
+/// only the cluster that Redis names. If Redis names no cluster, the node waits 2 s before it bootstraps one, so that
+/// existing members can register again after a flush.
+///
+/// A joining node becomes a member only by responding to the node that plans the view, so an unrelated node at a dead
+/// member's address is never admitted by mistake. Because anyone can forge a datagram, indirect pings go only to known
+/// members at their known addresses.
 public struct Strangers: Hashable, Sendable {
     public struct Stranger: Hashable, Sendable {
         public var address: Address

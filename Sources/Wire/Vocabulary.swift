@@ -1,6 +1,11 @@
 public import ApusPrimitives
 
-/// What a node can read beyond its first versions. A view whose vocabulary is greater than a node's own is refused by it.
+/// Feature levels (the *vocabulary*): what a node can read in addition to the base format. A node rejects a view whose
+/// level is higher than its own.
+///
+/// Apus 1.1 advertises no level, and ignores requests that it cannot read. Nodes therefore check a peer's level before
+/// they send a newer request, and list older peers in `missing`. Apus 1.1 also drops the counts of purged tasks, which
+/// ledgers and views keep without consensus, so the totals in `status` may reset during an upgrade from 1.1.
 extension Limits {
     /// This version reads all up to this number.
     public static let vocabulary = vocabularyOfAlerts

@@ -6,6 +6,8 @@ import DequeModule
 /// First come, first served, one share each: with r ready tasks and t waiting thieves a thief gets at most r / (t + 1), at
 /// least one, so that the victim and every thief end with about the same. A thief's later request replaces its earlier one;
 /// a request lapses after `Limits.parkTime`.
+///
+/// Within that share, the owner grants every second task of its sorted backlog.
 public struct ParkingLot: Sendable {
     public struct Request: Hashable, Sendable {
         public var thief: NodeID

@@ -2,10 +2,13 @@ import ApusPeers
 import ApusPrimitives
 import ApusViews
 
-/// Another machine may have taken this node's place, and its name, while it stood still or was off. The name is not taken back
-/// from one that works: who was replaced ends, and says so.
+/// Resolves name conflicts. Another machine may have taken this node's name while this node was paused or switched off.
+/// The later start keeps the name, and the replaced node exits with an error that says so.
 ///
-/// So a node that starts with a view speaks to nobody by gossip before a voter has told it of the newest one, or none answers.
+/// Before a restarted or removed node gossips, it therefore asks a voter for the newest view, and waits until a voter
+/// responds or none does. The node exits if a process with another disk holds its name and responds. It also exits if
+/// it keeps hearing of a later start of its name for 30 s. Anyone can forge a datagram, so a conflict stops a node only
+/// if the other process responds to it.
 extension ViewKeeper {
     /// The member that has this node's name, and another disk.
     var successor: Member? {

@@ -2,8 +2,11 @@ import ApusPeers
 import ApusPrimitives
 import ApusWire
 
-/// A message that goes by way of a third node, since the link to the one that it is for is cut, though that one lives: a firewall
-/// between two machines, say. Without it tasks of the one would stay `processing` at the other until the link is back.
+/// A message that a third node relays, because two nodes exchange gossip but have had no TCP connection for 1 s, for
+/// example because of a firewall. Without the relay, tasks that one of the nodes runs for the other would stay
+/// `processing` until the connection returns.
+///
+/// Replication is never relayed. The view assigns another secondary instead.
 struct Detour: Hashable, Sendable {
     var origin: NodeID
     var target: NodeID

@@ -3,8 +3,19 @@ import ApusPrimitives
 import ApusWire
 import Synchronization
 
-/// Takes what comes over the links to the actors that `CallTable` names. What does not decode is refused and logged: a peer's
-/// bytes are untrusted. So is what the sender may not say: see `Speaker`.
+/// Dispatches messages from peer connections to the actors that `CallTable` names. A peer's bytes are untrusted, so a
+/// message that cannot be decoded is rejected and logged. So is a message that the sender may not send (see `Speaker`).
+///
+/// A connection starts with a hello that names the sender and its cluster. The sender's role determines its messages:
+///
+/// - Any sender may use `pushPull`, `view`, `permit` and `serves`, which it needs to join or to learn that it was
+///   removed.
+/// - A node that gossip reports as alive may also use `status` and `types`.
+/// - A member may use every message. Membership is checked by name and not by generation, because only the next view
+///   lists a restarted process. A node without a view relies on gossip for this check.
+///
+/// A rejected message gets a response with the reason. Unknown nodes are logged at most once a minute. They are limited
+/// to 64 connections and to frames of 64 KB, so that they cannot lock members out.
 final class Switchboard: PeerDelegate {
     private let node: NodeContext
     /// Messages of strangers that were refused since the last one that the log tells of.

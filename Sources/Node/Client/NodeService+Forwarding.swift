@@ -4,7 +4,10 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// What this node cannot take goes to one that can.
+/// Forwards the submissions that this node cannot accept because it is full, is draining or has no permit.
+///
+/// A submission is forwarded once, to the least loaded member that accepts work. If that member does not respond and
+/// may have accepted the task, no other member is tried, and the client gets 504 with the task's ID.
 extension NodeService {
     /// One hop: the least loaded member that takes work; what it has no room for, the next one. If one does not answer in
     /// time the tasks may have been accepted there, so nobody else is tried for them. A node whose disk is full says so at

@@ -10,6 +10,9 @@ import ApusTaskLedger
 /// At most `Limits.registryWrites` are under way; those that fail wait until the registry is back. They stay in the ledger until they
 /// are written.
 ///
+/// Outcomes are written in batches, up to 20 ms after their commit. Outcomes that wait in a ledger while Redis is down
+/// do not count against the node's capacity for tasks.
+///
 /// `@unchecked`: only touched on the loop.
 final class OutcomeWriter: @unchecked Sendable {
     private let node: NodeContext

@@ -5,20 +5,29 @@ import ApusWire
 package import Logging
 import Synchronization
 
-/// Work that may have ended a process: this node's last one, or that of another node. Where its handler can, it runs in a process
-/// of its own from then on, until it has ended there without harm. So one request ends one node, once.
+/// Tracks *suspects*: tasks that may have crashed this node's previous process, or another node. If its handler
+/// supports that, a suspect runs in a subprocess until it has finished there without a crash. One bad request therefore
+/// crashes only one node, once.
 ///
-/// Most of it is innocent: whatever ran when a node was killed is here, too. It pays with one start of a process.
+/// Most suspects are harmless, because every task that was running when a node was killed is one. They cost one process
+/// start each.
 ///
-/// | who knows | by what |
+/// A task may crash its node before its lease commits. Before a node calls a handler, it therefore sends the lease to
+/// the secondaries, or `began` to the task's owner. When a connection breaks unexpectedly, every node with a replica
+/// reports which tasks were running on the lost node. Those tasks, and others with the same type and payload, become
+/// suspects. Until all reports have arrived, for at most 2 s, every task is a suspect (see `Inquests`).
+///
+/// | Node | How it learns of a suspect |
 /// | --- | --- |
-/// | the node itself, after its next start | `BegunPage` |
-/// | the owner that comes after it | the interruptions of the task: `Assignment.isSuspect` |
-/// | those with a copy of a ledger, when their link to the node ends | the leases in it, of which they tell all others |
+/// | the crashed node, after its restart | from the file `begun` (`BegunPage`) |
+/// | the task's next owner | from the task's interruptions (`Assignment.isSuspect`) |
+/// | a node with a replica, when its connection to the crashed node breaks | from the leases in the replica |
 ///
-/// Until these have told, all work is suspect: see `Inquests`.
+/// The owner counts the interruptions of started attempts. After one, the task is a suspect. After two, the task runs
+/// on its owner with no other task beside it. The fifth interruption fails the task as poison. A new checkpoint resets
+/// the count, because it shows that the task makes progress.
 ///
-/// A message that ended the process by a fault is refused from then on, until the program has another version.
+/// A message that crashed the process with a fault is rejected from then on, until the program's version changes.
 package final class Suspects: Sendable {
     private let page: BegunPage?
     private let known: Mutex<Set<UInt64>>

@@ -25,9 +25,10 @@ public struct KeyID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public static func < (left: KeyID, right: KeyID) -> Bool { left.rawValue < right.rawValue }
 }
 
-/// What all nodes of a cluster share. Who has it may do everything.
+/// The secret that all nodes of a cluster share. Whoever has it has full access to the cluster.
 ///
-/// It is never used itself. Each use has a key of its own, derived by a label (RFC 5869), so that none tells of another.
+/// The key is never used directly. HKDF-SHA256 (RFC 5869) derives a separate key for each use, with the labels `id`,
+/// `link`, `gossip` and `root`, so that no derived key reveals another.
 public struct ClusterKey: Hashable, Sendable, CustomStringConvertible {
     public static let prefix = "apuskey_"
 

@@ -1,8 +1,9 @@
-/// Seals the datagrams of gossip, and opens them. For one thread.
+/// Encrypts and decrypts gossip datagrams with AES-256-SIV. Not thread-safe.
 ///
 ///     "AS" · version 1 · id of the key (4) · tag (16) · the datagram, encrypted
 ///
-/// The tag covers the first 7 bytes, too. There is no window against replays: generations and incarnations order all news already.
+/// The tag also covers the first 7 bytes. SIV needs no nonce, so a cloned machine cannot reuse one. There is no replay
+/// window: replays are harmless, because generations and SWIM incarnations order all updates.
 public final class DatagramSeal {
     /// What the seal adds to a datagram.
     public static let bytes = headerBytes + SyntheticIV.tagBytes

@@ -1,15 +1,18 @@
 public import ApusPrimitives
 
-/// Decides in which form a node speaks to each other one, and whose datagrams it hears. It does no I/O, and is for one thread.
+/// Decides how a node encrypts its traffic to each peer, and whose datagrams it accepts. Does no I/O, and is not
+/// thread-safe.
 ///
-/// A datagram leaves once for each key of the node, and the receiver takes the first copy that it can open. So two nodes hear each
-/// other as long as they have any key in common, and each sees which keys those are. A link is dialled with one of them.
+/// A node sends each datagram once for each of its keys, and the receiver uses the first copy that it can decrypt. Any
+/// shared key therefore works, and every node learns which keys its peers have. Connections use one of the shared keys.
 ///
-/// Where plain speech is allowed, a plain copy goes to those who are not known to have a common key. So a cluster gets its key node by
-/// node, and all is sealed already when plain speech ends.
+/// In an unauthenticated cluster, a node also sends a plain copy to peers without a known shared key. Apus 1.1 logs the
+/// encrypted copies as unreadable. A cluster can thus get its key node by node, and all traffic is already encrypted
+/// when plain traffic is disabled. The view's required field `isSealed` is set only after every member has confirmed
+/// that it has the key.
 ///
-/// Who is refused again and again is told the ids of the keys here, in a *notice*: `"AS" · 0 · ids`. Anybody can forge one, so it
-/// decides nothing. It lets both sides say why they do not hear each other.
+/// A sender that is rejected repeatedly gets a *notice* with the IDs of this node's keys: `"AS" · 0 · ids`. Anyone can
+/// forge a notice, so it affects no decision. It only lets both sides report why they cannot communicate.
 public final class Doorkeeper {
     public enum Arrival: Equatable, Sendable {
         case gossip(ArraySlice<UInt8>)

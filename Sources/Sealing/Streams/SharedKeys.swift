@@ -37,7 +37,8 @@ extension SecureNetwork {
     }
 }
 
-/// The role of links between nodes.
+/// The TLS role of connections between nodes: TLS 1.3 with a pre-shared key and X25519. All members share the key, so
+/// it is the hello inside the connection that detects a redirection to another member.
 final class SharedKeys: TLSRole {
     private let policy: any LinkKeyPolicy
     private let recordsForKey: Int

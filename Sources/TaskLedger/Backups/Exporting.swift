@@ -35,7 +35,18 @@ public struct ExportPart: Hashable, Sendable {
     }
 }
 
-/// Telling a backup what a ledger holds. Nothing is remembered between two parts, so the next primary can go on.
+/// Exports the content of a ledger for a backup, page by page.
+///
+/// A backup contains every task that was committed before its first page and not purged before its last. The pages are
+/// read at different times, so each page must be consistent on its own:
+///
+/// - For each page, all ledgers of one view return what follows the cursor: first keys, ordered by shard, then tasks,
+///   ordered by ID. The page ends at the lowest position that any ledger reached.
+/// - Each primary needs a permit, and returns only committed state. If one primary cannot respond, the page fails.
+/// - Nodes keep no state between pages, so a new primary can continue, and a failover costs only one page.
+/// - The first page fixes the last task ID of the backup.
+/// - A key precedes its task, and a task precedes the tasks that depend on it.
+/// - A workflow is written as a header, its steps (including those added during the backup) and a trailer.
 extension TaskOwner {
     /// - Parameter number: `accepted(number)` follows once all that the part tells is committed.
     /// - Returns: nil: this node does not serve the ledger, or does not know the tasks of its workflows yet.

@@ -28,19 +28,28 @@ public enum RestoreDecision: Hashable, Sendable {
     case full
 }
 
-/// Taking in what a backup has.
+/// Restores the tasks and keys of a backup, and skips every task that a ledger already has.
 ///
-/// Each task is one entry, `restored`, with all of its record. So no takeover finds a task without its end, or without its checkpoint.
-/// Nobody adopts that entry from a deposed primary: its client was told nothing, and sends it again, perhaps to another ledger.
+/// A restore asks all ledgers of one view which tasks they know. It sends the unknown tasks to the homes of their
+/// shards, which accept them only in that view. If two restores of one task run concurrently, either both reach the
+/// same home or the later one finds the task. In the cluster that made the backup, a restore also skips a task whose
+/// ledger has drained or may have purged it.
 ///
-/// | the backup has | it becomes |
+/// One `restored` entry holds a task's whole record, so a failover never finds a task without its outcome or its
+/// checkpoints. That entry is never adopted from a former primary: the client got no response and sends the task again,
+/// possibly to another ledger.
+///
+/// | Content of the backup | Result |
 /// | --- | --- |
-/// | a task that ran | ready, without using a retry; cancelled, if that was asked for |
-/// | an open task that may start only once, and is due | failed as `interrupted`: it may have started since |
-/// | an open task whose key stands for another one | failed as `replaced`; a workflow is cancelled |
-/// | an open task with an ordering key | the last of its lane |
-/// | the opening of a workflow | a workflow that decides nothing until its closing has come, or it is cancelled |
-/// | a key that stands for another task | nothing |
+/// | a running task | ready, without using a retry; cancelled, if cancellation was requested |
+/// | an unfinished at-most-once task that is due | failed as `interrupted`, because it may have started since |
+/// | an unfinished task whose key belongs to another task | failed as `replaced`; a workflow is cancelled |
+/// | an unfinished task with an ordering key | the last task of its lane |
+/// | the header of a workflow | a workflow that makes no decision until its trailer arrives or it is cancelled |
+/// | a key that belongs to another task | ignored |
+///
+/// For an hour after restoring a task with unfinished dependencies, a ledger declares no dependency lost, because the
+/// dependencies may still be restored.
 extension TaskOwner {
     /// - Parameter request: `accepted(request)` follows once what is told is committed.
     /// - Returns: nil: this node does not serve the ledger.

@@ -27,6 +27,10 @@ public enum ReplicationEffect: Sendable {
 /// A backup whose link has been down or silent for `Limits.backupPatience` is reported, so that a view releases it. A lag by
 /// bytes shows as silence too, since the window to it is bounded. One that answers, but slowly, is changed for another if
 /// there is one: see `SlowBackups`.
+///
+/// Commits wait for a learner that has nearly caught up, because it would otherwise never finish under constant load.
+/// If a learner fails after the voters were asked to list it, a new view is created even if nothing else changes,
+/// because only a new view lets commits stop waiting for that learner.
 public struct LedgerPrimary<Action: Sendable>: Sendable {
     public private(set) var copy: LedgerCopy
     public let term: Term

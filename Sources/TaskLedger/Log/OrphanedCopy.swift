@@ -1,17 +1,25 @@
 public import ApusPrimitives
 
-/// All that a copy holds, as entries that other ledgers can adopt: for a copy whose ledger was given up, or has another history
-/// by now, since a view was forced by nodes that did not know what is held here.
+/// Converts the whole content of an orphaned replica into entries that other ledgers can adopt.
 ///
-/// A ledger that has a task passes it over. What has ended is told with its end; of workflows only those that are open, since
-/// the end of one is decided anew by who adopts it, and might undo its steps again.
+/// A replica is *orphaned* if its ledger was abandoned because all listed replicas were lost, or if a forced view
+/// omitted the replica and the ledger has a different history by now. The node that holds the replica offers all of it
+/// to the remaining ledgers.
 ///
-/// A task that may start only once, and has not ended here, may have started since: it ends as failed.
+/// - A ledger skips a task that it already has.
+/// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
+///   decide their outcome again, and might repeat their compensations.
+/// - An at-most-once task that is unfinished in this replica may have started since, so it is failed. So is an
+///   unfinished task whose idempotency key now belongs to another task.
+/// - An outcome moves together with the task that delivers its webhook, because the new owner would otherwise create a
+///   second delivery.
+/// - A task with a key is left out if this process accepted it but could not commit it. Its client was told to retry,
+///   so the key may belong to another task by now.
+/// - The groups of a workflow are adopted in parts. A placeholder step (a *gate*) keeps the workflow open until the
+///   last part arrives.
+/// - Checkpoints and waits are not adopted, so a task that had them starts from the beginning.
 ///
-/// The delivery that tells of a task's end goes with that task, whose new ledger would make another one.
-///
-/// A task with a key stays behind if this process has accepted it and could not commit that: its client was told to ask again, and
-/// the key may stand for another task by now.
+/// Lookups return 503 instead of 404 for 15 s after a ledger is abandoned, and while a member is offering the task.
 public struct OrphanedCopy: Sendable {
     /// What is adopted together.
     public struct Item: Sendable {

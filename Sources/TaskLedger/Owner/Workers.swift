@@ -11,6 +11,9 @@ public import ApusPrimitives
 /// | when nobody has heard of the worker for the time that it has named | was interrupted |
 /// | when the time of the attempt is up | has failed, as at a node |
 /// | when the worker says what it has, and this is not among it | was interrupted if the worker had named it before; else nobody ever had it |
+///
+/// The owner reports an expired or cancelled lease to the worker's last known node, which passes the notice on in the
+/// worker's current or next lease request. A worker that has moved to another node is notified there within 2 s.
 extension TaskOwner {
     // MARK: Giving
 

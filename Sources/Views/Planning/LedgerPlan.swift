@@ -1,9 +1,14 @@
 import ApusPrimitives
 
-/// What becomes of the ledgers (rule R2, Takeover).
+/// Plans the ledgers of the next view: their creation, replicas, failover and deletion (rule R2).
 ///
-/// Safety rests on two rules: a takeover lists only replicas that the view before it listed, and a learner is listed
-/// only by an ask that names this very view and term. Everything else is a matter of availability.
+/// Safety rests on two rules. A failover lists only replicas that the previous view listed, and a learner is listed
+/// only on a request that names the current view and term. Everything else affects only availability.
+///
+/// Every member gets its own ledger (see `Successions.swift` for the reuse of old ledgers). A ledger that has failed
+/// over to another member accepts only submissions with keys, and is deleted when it has no tasks or key shards left.
+/// Until then, the newest eight such ledgers keep their outcomes, and all of them keep signals, files and failed
+/// workflows until those expire.
 struct LedgerPlan {
     private let view: View
     private let situation: Situation

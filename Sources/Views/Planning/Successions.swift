@@ -1,17 +1,19 @@
 public import ApusPrimitives
 
-/// Ledgers whose founders have gone, and members that go on with them.
+/// Reuses ledgers whose *founder*, the member for which a ledger was created, has left the cluster.
 ///
-/// Such a ledger stays as long as it has dead letters, or tasks that are due much later. If each start of a node left one, and got a new
-/// one, there would be more than a view can list. So there are `Limits.spareLedgers` of them at most, as long as nodes start one by
-/// one. Where there are more, a newcomer goes on with the oldest one, and nothing in it moves:
+/// Dead letters and delayed tasks can keep such a ledger alive for months. If every start of a node left one behind,
+/// there would be more ledgers than a view can list. If more than `Limits.spareLedgers` (64) exist, a new member
+/// therefore gets the oldest of them instead of a new ledger. This bounds their number as long as nodes start one at a
+/// time. No task changes its ledger:
 ///
-/// 1. A view lists the newcomer without a ledger.
-/// 2. The primary of the ledger that follows from the view (`successions`) makes it a learner, and has it listed.
-/// 3. The next view gives it the ledger, in a higher term, and names it as the founder.
+/// 1. A view lists the new member without a ledger.
+/// 2. The primary of the ledger that `successions` selects makes the member a learner, and has it listed as a
+///    secondary.
+/// 3. The next view makes the member the ledger's primary in a higher term, and names it as the founder.
 ///
-/// If the ledger is gone before that, or its primary, the next view gives the newcomer another one. Voters of Apus 1.1 refuse
-/// that a founder changes: as long as there are any, newcomers get new ledgers.
+/// If the ledger or its primary disappears before step 3, the next view gives the member another ledger. Voters that
+/// run Apus 1.1 reject a change of founder, so new members get new ledgers while there are such voters.
 extension View {
     /// Who goes on with which ledger, once it has a copy. Ascending by ledger.
     public var successions: [(ledger: LedgerID, heir: StoreHolder)] {

@@ -1,10 +1,20 @@
 public import ApusPrimitives
 
-/// Taking in what only another copy holds: that of a deposed primary, or of a ledger that was lost or has another history.
+/// Adopts tasks and outcomes that exist only in a stale or orphaned replica.
 ///
-/// An idempotency key promises one task. Of a lost ledger one may come back whose key stands for another since, and a client
-/// was told of each. What has ended is there again, with its end. What is open does not run any more: a task fails, and says which
-/// one there is instead; a workflow is cancelled. Of a firing nobody was told, so it is left out.
+/// A replica is *stale* if it belongs to a former primary or to a node that returns to the cluster. That node offers
+/// the current primary the entries that it does not know to be committed. The primary adopts accepted tasks that it
+/// never had, and outcomes of tasks that are still unfinished. The stale replica is then deleted, unless it can serve
+/// as the next learner. `OrphanedCopy` describes *orphaned* replicas, whose ledger was lost or has a different history
+/// by now.
+///
+/// A ledger does not adopt a task that is older than one it has purged, because it may have purged the offered task
+/// too. `Missed.swift` describes the exception.
+///
+/// An idempotency key must identify one task. A task of a lost ledger may return after its key was bound to another
+/// task, although clients were told of both. If the returning task has finished, it is adopted with its outcome. If it
+/// is unfinished, it does not run again: a task fails with an error that names the other task, and a workflow is
+/// cancelled. A task that a schedule created is left out, because no client was told of it.
 extension TaskOwner {
     private func isOfWorkflow(_ event: LedgerEvent, in index: Int) -> Bool {
         if case .acceptedTogether(let steps) = event, steps.first?.spec.group != nil { return true }

@@ -1,10 +1,11 @@
 public import ApusPrimitives
 
-/// What a primary's copy may never have had: it took over by force, while those who held later tasks were away.
+/// Records which tasks a forced primary may have missed, because the nodes that held them were absent at the failover.
 ///
-/// A ledger that has forgotten one of its tasks takes no earlier one for new. It would refuse what comes back with them, once
-/// it has forgotten a later task itself. So it is marked up to where its copy went, and when it took over. The mark is kept as
-/// idempotency keys are, so that every copy and snapshot has it.
+/// A ledger does not adopt a task that is older than one it has purged. After purging any newer task, a forced primary
+/// would therefore reject the tasks that the absent nodes bring back. To prevent that, it records where its replica
+/// ended and when it became the primary. It keeps this record for 30 days, and adopts each task in that range once. The
+/// record is stored like an idempotency key, so that every replica and snapshot has it.
 extension TaskOwner {
     mutating func markMissed(in index: Int, at now: Instant, timestamp: Timestamp) {
         let ledger = ledgers[index].primary.id

@@ -8,12 +8,14 @@ public enum TaskAnswer: Hashable, Sendable {
 
 /// Tasks that a client completes: approvals, signals and files. They have the type `TaskSpec.waitType`.
 ///
-/// Such a task is `blocked` until it ends, and has no lease. The node that is asked draws a token for the answer. A large value
-/// is kept under it, and the node knows its own answer by it, should it have to ask again.
+/// Such a task is `blocked` until it finishes, and has no lease. The node that receives the client's request generates
+/// a token for the completion. A large value is stored under that token, and the node recognizes its own completion by
+/// the token if it has to repeat the request to the owner.
 ///
-/// - The first answer counts. None counts before the tasks have ended that it depends on.
-/// - Its time to expire begins then, too: the owner writes when that is.
-/// - A signal is such a task under a unique key. Its value binds the key for as long as the result is kept.
+/// - The first completion counts. None counts before the task's dependencies have finished.
+/// - The expiry timer also starts when the dependencies have finished, and the owner then writes the expiry time.
+/// - A signal is such a task with a deduplication key. Its value binds the key for as long as the result is kept. The
+///   key is bound before the value is written, so every value has its key.
 extension TaskOwner {
     private func refusal(ofAnswerUnder token: Token, for record: TaskRecord, in index: Int) -> TaskChangeDecision? {
         guard record.spec.isWait else { return .needsNoAnswer }

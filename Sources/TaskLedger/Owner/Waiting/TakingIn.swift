@@ -1,17 +1,23 @@
 import ApusPrimitives
 
-/// One task per key: a task that has not begun takes in later requests with its unique key.
+/// Deduplication: merges later submissions with the same unique key into a task that has not started.
 ///
-/// The key is a lane, as an ordering key is. So it has a home, which decides alone, and its tasks run one after the other.
+/// A unique key forms a lane, as an ordering key does. The key's home therefore decides alone, and the tasks of the key
+/// run one after the other.
 ///
-/// | the last task of the lane | `keep` | `replace` | `append` |
+/// | Last task of the lane | `keep` | `replace` | `append` |
 /// | --- | --- | --- | --- |
-/// | was never leased | stays | gets the payload and the delay | gets one more element, if it has room |
-/// | was leased | stays if the key counts until its end; else a new task waits behind it | a new task waits behind it | the same |
+/// | was never leased | is unchanged | gets the new payload and delay | gets one more element, if it has capacity |
+/// | was leased | is unchanged; a new task waits behind it, unless the key is held until the task finishes | a new task waits behind it | a new task waits behind it |
 ///
-/// - A task with a key starts when its lease is committed. So it starts with all that was answered.
-/// - The entry that takes a request in also binds its idempotency key, or else a mark of its id. Sent again, it adds nothing.
-/// - What a deposed primary could not commit is not adopted: its request may have gone into another task since.
+/// - An `amended` entry changes the payload or due time of a task without a lease. The response waits for its commit
+///   (R5).
+/// - A task with a key starts only when its lease is committed, so it starts with every submission that was
+///   acknowledged.
+/// - The entry that merges a submission also binds the request's idempotency key, or else the request's ID for 30 s. A
+///   repeated request therefore changes nothing.
+/// - A merge that a former primary could not commit is not adopted, because the request may have been merged into
+///   another task since.
 extension TaskOwner {
     /// - Parameter id: that the request would have as a task.
     /// - Returns: the task that has taken it in; nil: none has.

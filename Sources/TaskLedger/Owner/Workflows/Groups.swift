@@ -37,6 +37,9 @@ public struct ParentPage: Hashable, Sendable {
 ///
 /// It is released as well when its patience is over. A *gate* is a step that a client completes when it has sent all parts of the
 /// workflow: until then no group is whole, and the workflow does not end.
+///
+/// A step that finishes writes no entry for its group. The counts exist only in memory, so a new owner recounts the
+/// steps before it decides about a group.
 extension TaskOwner {
     /// A step of each group that has one without success.
     func groupFailures(of root: TaskID, in index: Int) -> [TaskRecord] {

@@ -23,6 +23,9 @@ public struct NewPayload: Hashable, Sendable {
 ///
 /// A workflow that has failed can be mended while its ledger has all its steps. These stay out of the line of what may be
 /// forgotten: for its `result_ttl`, within `Retention.mendableTasks`. One that pauses on failure is open, and keeps them in any case.
+///
+/// The workflow's outcome records its number of steps, and a retry requires that the ledger still has that many.
+/// Because a new owner repeats the scan of phase 2, a step that has failed again in the meantime gets another run.
 extension TaskOwner {
     private func refusal(toMend root: TaskRecord, _ payloads: [NewPayload], in index: Int) -> TaskChangeDecision? {
         guard ledgers[index].inheritance == nil, !root.isMending else { return .unsettled }
