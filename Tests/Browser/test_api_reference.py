@@ -38,5 +38,6 @@ def test_no_name_is_split_across_lines_and_nothing_overflows(page, reference, wi
     page.look(width, "light")
     page.script("for (const entry of document.querySelectorAll('details')) entry.open = true")
     assert page.script("return document.documentElement.scrollWidth <= innerWidth")
-    split = page.script("return [...document.querySelectorAll('td:first-child code')].filter(e => e.getClientRects().length > 1).map(e => e.textContent)")
+    split = page.script("""return [...document.querySelectorAll('td:first-child code')]
+        .filter(e => e.getClientRects().length > 1).map(e => e.textContent)""")
     assert split == []

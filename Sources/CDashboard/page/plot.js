@@ -37,6 +37,14 @@ export function spark(kind, values) {
 const LEFT = 56, RIGHT = 16, TOP = 22, HEIGHT = 168, LOW = HEIGHT - 24, MINUTE = 60000;
 const CHARACTER_WIDTH = 7, MAX_ANNOTATION = 24;
 
+// A duration with two units does not fit into the gutter, so "1 min 40 s" becomes "1.7 min".
+function axisLabel(text) {
+  const [, whole, unit, rest] = text.match(/^(\d+) (min|h|d) (\d+) \w+$/) ?? [];
+  if (!unit) return text;
+  const value = Number(whole) + rest / (unit === "d" ? 24 : 60);
+  return `${value.toFixed(value < 10 ? 1 : 0)} ${unit}`;
+}
+
 // Draws a line for each mark. Labels are placed from the newest to the oldest, and one that would overlap another is left out.
 function annotations(marks, place, width) {
   let free = width - 4;
@@ -143,7 +151,7 @@ export function plot({ title, kind, format, least, zoom }) {
             svg(
               "text",
               { x: LEFT - 6, y: y(v) + 4, "text-anchor": "end" },
-              v ? format(v).replace(/(min|h) .*/, "$1") : "0",
+              v ? axisLabel(format(v)) : "0",
             ),
           ],
         ),
