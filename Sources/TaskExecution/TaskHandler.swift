@@ -14,6 +14,9 @@ public protocol TaskHandler: Sendable {
     /// Whether this task takes a few microseconds at most. It runs on the loop of its node then: another thread would cost
     /// more than the work. Anything that is slower there holds up the whole node. It runs before its lease is written, so it must not
     /// be able to end its process.
+    ///
+    /// `noop` and `echo` tasks with a small payload are brief. When a brief task runs on its owner, its `accepted`,
+    /// `leased` and outcome entries share one commit. The 202 response still reports the status `pending`.
     func isBrief(_ spec: TaskSpec) -> Bool
 
     /// What runs the same tasks in processes of their own: an attempt that ends its process ends no node there. Nil: nothing does.

@@ -13,6 +13,10 @@ public import ApusPrimitives
 ///
 /// A sender that is rejected repeatedly gets a *notice* with the IDs of this node's keys: `"AS" · 0 · ids`. Anyone can
 /// forge a notice, so it affects no decision. It only lets both sides report why they cannot communicate.
+///
+/// A node with a cluster key accepts only peers that have the key, unless its view marks the cluster as
+/// unauthenticated. The membership checks of `Strangers` and `Switchboard` are not authentication, because anyone can
+/// use a member's name.
 public final class Doorkeeper {
     public enum Arrival: Equatable, Sendable {
         case gossip(ArraySlice<UInt8>)

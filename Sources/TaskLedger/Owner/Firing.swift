@@ -1,6 +1,8 @@
 public import ApusPrimitives
 
 /// One time at which a schedule fires.
+///
+/// The task of a firing has both an ordering key and an idempotency key, so each scheduled time creates only one task.
 public struct Firing: Hashable, Sendable {
     public var schedule: String
     /// Of the schedule: rises with every change.

@@ -13,7 +13,8 @@ public struct StealRequest: Hashable, Sendable {
     }
 }
 
-/// Giving tasks to thieves.
+/// Grants tasks to nodes that steal work. Only owners grant tasks, so a stolen task is never stolen again, and it stays
+/// in its ledger.
 extension TaskOwner {
     /// Grants up to `limit` tasks, `bytes` of payload and, beyond a task for each of its `slots`, `Limits.batchTime` of work to
     /// `thief`: every second one of the sorted backlog, so that both

@@ -11,6 +11,8 @@ public import ApusPrimitives
 /// Every view voids all credits and all claims that are under way; and after every view, and whenever a lease of a queue with a
 /// limit on concurrency ends, the home is told what this owner holds. A home that cannot be asked lends nothing, so nothing of
 /// the queue starts.
+///
+/// A credit allows one start, and expires 1 s after it was requested.
 extension TaskOwner {
     /// A task of the queue was leased.
     mutating func useCredit(_ queue: String) {
