@@ -176,7 +176,10 @@ extension Schemas {
                 string,
                 "The signal's name, the step's `ref`, or the limit: `rate_limit`, `concurrency`, `queue_paused`, `type_limit` or "
                     + "`breaker_open`."),
-            "task_type": described(string, "The type of the task or limit. An approval has the type `apus.wait`."),
+            "task_type": described(
+                string,
+                "The task type of the blocking task, or the task type that the limit applies to. An approval has the type `apus.wait`."
+            ),
             "queue": described(string, "The queue of the task or limit."), "status": status, "error": failure,
             "run_at": described(time, "When the task is due, or when the circuit breaker allows a trial task."),
             "value": described(number, "The limit, in tasks per second, concurrent tasks or consecutive failures."),

@@ -169,14 +169,14 @@ extension API {
 
     func requireWithinPatterns(types: [String]) throws(Problem) {
         guard let token = confined, let type = types.first(where: { !token.covers(type: $0) }) else { return }
-        throw .outside(token, "the request names task type \(quoted(type))")
+        throw .outside(token, "it cannot use task type \(quoted(type))")
     }
 
     func requireWithinPatterns(_ wish: LeaseRequest) throws(Problem) {
         guard let token = confined else { return }
         try requireWithinPatterns(types: wish.taskTypes)
         if let queue = wish.queues.first(where: { !token.covers(queue: $0) }) {
-            throw .outside(token, "the request names queue \(quoted(queue))")
+            throw .outside(token, "it cannot use queue \(quoted(queue))")
         }
         guard wish.limit > 0 else { return }
         guard !wish.queues.isEmpty || token.queues.isEmpty else {

@@ -152,7 +152,9 @@ actor RegistryLink {
         switch result {
         case .success(let listing):
             if let error = listing.obstacle {
-                node.ignore("\(error)", at: .registry, "entries of removed nodes accumulate in Redis")
+                node.ignore(
+                    "\(error)", at: .registry,
+                    "the addresses of removed nodes cannot be deleted from Redis, and will accumulate there")
             }
             if let other = listing.members.first(where: { $0.name != node.name && $0.cluster != nil }) {
                 founding.heard(of: other.cluster)
