@@ -7,6 +7,8 @@ extension Duration {
         var seconds = 0.0
         if let number = Double(argument) {
             seconds = number * (bareUnit / .seconds(1))
+        } else if let number = Double(argument.dropLast()), let unit = units[String(argument.suffix(1))] {
+            seconds = number * unit
         } else {
             var rest = argument[...]
             repeat {
@@ -38,7 +40,7 @@ package enum ByteSize {
     private static let units = ["K", "M", "G", "T"]
 
     package static func parse(_ text: String) -> Int? {
-        if let bytes = Int(text) { return bytes >= 0 ? bytes : nil }
+        if let bytes = Int(text) ?? Double(text).flatMap(Int.init(exactly:)) { return bytes >= 0 ? bytes : nil }
         let digits = text.prefix { $0.isNumber || $0 == "." }
         let suffix = text.dropFirst(digits.count).uppercased()
         if suffix == "B" { return Int(digits) }

@@ -91,8 +91,13 @@ struct NodeVerb: AsyncParsableCommand {
     }
 
     private func printSettings(_ settings: NodeSettings, from sources: SettingSources) throws {
-        let rows = settings.shown.map { setting, value in
-            (key: setting.key, value: value, source: (sources.values[setting]?.origin ?? .standard).description)
+        // Scripts read this table, so in a pipe it keeps the released form: plain numbers, and a row for each former name.
+        let isForScript = !json && !Terminal.output.isInteractive
+        let rows = settings.shown.flatMap { setting, value -> [(key: String, value: String, source: String)] in
+            let source = (sources.values[setting]?.origin ?? .standard).description
+            guard isForScript else { return [(setting.key, value, source)] }
+            let released = (setting.releasedKey, settings.plainNumber(of: setting) ?? value, source)
+            return setting.key == setting.releasedKey ? [released] : [(setting.key, value, source), released]
         }
         if json {
             var document: [String: [String: String?]] = [:]

@@ -38,6 +38,8 @@ import Testing
         #expect(try OptionValue.time("2030-01-31T09:00:00+01:00").rfc3339 == "2030-01-31T08:00:00.000Z")
         #expect(try LocalTime.cell(OptionValue.time("2030-07-31 09:05")) == "2030-07-31 09:05:00.000")
         #expect(try LocalTime.cell(OptionValue.pastTime("2030-01-31")) == "2030-01-31 00:00:00.000")
+        #expect(throws: (any Error).self) { try OptionValue.pastTime("1798364617") }
+        #expect(try OptionValue.pastTimeOrSeconds("90") < OptionValue.pastTime("1m"))
         let time = try OptionValue.pastTime("2h")
         #expect((7_200_000..<7_260_000).contains(Timestamp.now.milliseconds - time.milliseconds))
         #expect(throws: (any Error).self) { try OptionValue.time("2030-02-30") }

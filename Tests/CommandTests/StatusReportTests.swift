@@ -65,7 +65,9 @@ struct StatusReportTests {
         #expect(StatusReport(cluster: nil, local: nil).exitCode == 2)
         var local = ClusterState()
         local.update(try endedNode())
-        #expect(StatusReport(cluster: try document(), local: local).exitCode == 0, "the node may have been dismissed")
+        #expect(StatusReport(cluster: try document(), local: local).exitCode == 1, "the kill is not detected yet")
+        let dismissed = try document(states: ["alive", "left", "alive"])
+        #expect(StatusReport(cluster: dismissed, local: local).exitCode == 0)
         let alert = Alert(name: "unserved", text: "no worker for type T")
         #expect(StatusReport(cluster: try document(), alerts: [alert]).exitCode == 0)
     }

@@ -12,8 +12,8 @@ from conftest import BINARY, until
 def apus(tmp_path):
     """Runs a command of the CLI. redis-server is in its PATH only with `redis=True`."""
 
-    def run(*arguments, redis=False, code=0):
-        environment = {"APUS_HOME": str(tmp_path / "cluster"), "PATH": os.environ["PATH"] if redis else str(tmp_path)}
+    def run(*arguments, redis=False, code=0, **variables):
+        environment = {"APUS_HOME": str(tmp_path / "cluster"), "PATH": os.environ["PATH"] if redis else str(tmp_path)} | variables
         done = subprocess.run([BINARY, *arguments], env=environment, capture_output=True, text=True, timeout=120, check=False)
         assert code in (None, done.returncode), f"{arguments}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
@@ -58,3 +58,9 @@ def test_a_private_cluster_grows_and_gets_redis_later(apus):
 
     # Without its Redis the cluster would silently lack the results that are stored there.
     assert "stores its results in Redis, but redis-server is not in PATH" in apus("up", code=1)
+
+
+def test_drain_prefers_a_local_node_to_the_cluster_in_apus_url(apus):
+    apus("up", "1", "--ports", "auto")
+    assert "Node node-1 is draining" in apus("drain", "node-1", APUS_URL="http://127.0.0.1:1")
+    assert "127.0.0.1:1" in apus("drain", "node-2", APUS_URL="http://127.0.0.1:1", code=2)

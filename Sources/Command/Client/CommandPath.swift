@@ -20,7 +20,7 @@ package struct CommandPath {
     /// Throws if a word that must be a subcommand is unknown.
     package init(_ arguments: [String], root: any ParsableCommand.Type) throws(CommandFailure) {
         command = root
-        rest = arguments.dropFirst(arguments.first == "help" ? 1 : 0)
+        rest = arguments.drop { $0 == "help" }
         while !command.configuration.subcommands.isEmpty, let word = rest.first, !word.hasPrefix("-") {
             guard let next = subcommand(named: word) else { throw unknown(word) }
             command = next

@@ -24,6 +24,16 @@ func givenJSON(_ text: String, as what: String) throws -> RawJSON {
     }
 }
 
+/// Repairs inline JSON with a trailing comma, which the pub/sub commands have always accepted. Returns other text unchanged.
+func toleratingTrailingCommas(_ text: String) -> String {
+    let bytes = Array(text.utf8)
+    // Dropped: `givenJSON` reports the syntax error of text that cannot be repaired.
+    guard (try? TextFile.jsonValue(in: bytes)) == nil else { return text }
+    // Dropped: as above.
+    guard let value = try? JSONDecoder().decode(JSONValue.self, from: Data(bytes)) else { return text }
+    return String(decoding: JSONWriter.bytes(of: value), as: UTF8.self)
+}
+
 /// A JSON object that keeps its fields in order and leaves out those that are nil, so that the node's defaults apply.
 struct JSONFields: JSONWritable {
     private var fields: [(key: String, value: RawJSON)] = []

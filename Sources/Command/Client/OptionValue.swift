@@ -13,8 +13,17 @@ enum OptionValue {
         return duration / .seconds(1)
     }
 
-    /// A date and time, or a duration that counts back from now.
+    /// A date and time, or a duration that counts back from now. A bare number is rejected, because reading a Unix
+    /// timestamp or a year as an age would make a bulk action select the wrong tasks.
     static func pastTime(_ text: String) throws -> Timestamp {
+        guard Double(text) == nil else {
+            throw ValidationError("expected a duration with a unit, such as 90s, or a time such as \(timeExamples)")
+        }
+        return try pastTimeOrSeconds(text)
+    }
+
+    /// Like `pastTime`, for the options that were released with a bare number of seconds.
+    static func pastTimeOrSeconds(_ text: String) throws -> Timestamp {
         if let time = timestamp(text) { return time }
         guard let age = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 15m or 2h, or a time such as \(timeExamples)")

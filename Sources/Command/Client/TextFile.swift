@@ -15,10 +15,10 @@ package enum TextFile {
         return Data(text.utf8)
     }
 
-    /// Reads a whole file or pipe.
+    /// Reads a whole file or pipe of at most `limit` bytes.
     ///
     /// - Parameter path: - is the standard input.
-    static func contents(of path: String) throws -> Data {
+    static func contents(of path: String, limit: Int) throws -> Data {
         let descriptor = path == "-" ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC)
         func failure() -> ValidationError {
             let reason = String(cString: strerror(errno))
@@ -33,6 +33,9 @@ package enum TextFile {
             if count == 0 { return contents }
             guard count > 0 || errno == EINTR else { throw failure() }
             if count > 0 { contents.append(buffer, count: count) }
+            guard contents.count <= limit else {
+                throw CommandFailure("\(name(of: path)) is too large; the limit is \(limit) bytes")
+            }
         }
     }
 
@@ -40,7 +43,8 @@ package enum TextFile {
     ///
     /// - Parameter path: - is the standard input.
     static func json(at path: String) throws -> [UInt8] {
-        let bytes = Array(utf8(try contents(of: path)))
+        // UTF-16 can take twice the bytes of the largest request body.
+        let bytes = Array(utf8(try contents(of: path, limit: 2 * Limits.bodyBytes)))
         guard bytes.contains(where: { $0 > 0x20 }) else {
             throw CommandFailure("\(name(of: path)) is empty; expected JSON")
         }

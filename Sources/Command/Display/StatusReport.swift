@@ -14,10 +14,13 @@ struct StatusReport {
     var local: ClusterState?
     var now: Date = .now
 
-    /// 0 healthy, 1 degraded, 2 unreachable. Only the server decides on health, so that the dashboard always agrees.
+    /// 0 healthy, 1 degraded, 2 unreachable. The server decides on health, so that the dashboard agrees. A local node that
+    /// has just been killed or paused counts too, so that `kill 2; status` fails before the cluster has noticed.
     var exitCode: Int32 {
         guard let cluster else { return 2 }
-        return cluster.isHealthy ? 0 : 1
+        let stopped = Set(local?.nodes.filter { $0.condition != .running }.map(\.name) ?? [])
+        let hasUndetectedFailure = cluster.members.contains { $0.state == "alive" && stopped.contains($0.name) }
+        return cluster.isHealthy && !hasUndetectedFailure ? 0 : 1
     }
 
     private static let maxWidth = 120

@@ -4,7 +4,7 @@ import Foundation
 package struct Terminal: Sendable {
     /// Colours, only for people: not in a pipe, and not with `NO_COLOR` (no-color.org).
     var isColoured: Bool
-    var isInteractive: Bool
+    package var isInteractive: Bool
     /// Characters of a line; nil: as many as one likes.
     var columns: Int?
     /// Lines that are seen at once; nil: it is no screen.

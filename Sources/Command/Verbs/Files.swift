@@ -23,11 +23,7 @@ struct Upload: AsyncParsableCommand {
             ("name", file == "-" ? nil : URL(filePath: file).lastPathComponent),
             ("ttl", ttl.map { String(Int($0.rounded(.up))) }),
         ])
-        let content = Array(try TextFile.contents(of: file))
-        guard content.count <= Limits.fileBytes else {
-            throw CommandFailure(
-                "\(TextFile.name(of: file)) is too large: \(content.count) bytes, but the limit is \(Limits.fileBytes)")
-        }
+        let content = Array(try TextFile.contents(of: file, limit: Limits.fileBytes))
         let answer = try await ClusterClient.send(
             .post, requestTarget("/api/files", query), to: try await options.cluster.client().living(), body: content,
             type: type,

@@ -28,7 +28,8 @@ struct Publish: AsyncParsableCommand {
     @OptionGroup var options: ChangeOptions
 
     func run() async throws {
-        var fields = JSONFields("payload", try payload.map { try givenJSON($0, as: "the message") })
+        var fields = JSONFields(
+            "payload", try payload.map { try givenJSON(toleratingTrailingCommas($0), as: "the message") })
         fields.add("idempotency_key", key)
         fields.add("priority", priority)
         let (message, answer) = try await options.cluster.client().ask(
@@ -123,7 +124,7 @@ extension Subscriptions {
         @OptionGroup var change: ChangeOptions
 
         func run() async throws {
-            var task = try options.task(type, payload: payload)
+            var task = try options.task(type, payload: payload.map(toleratingTrailingCommas))
             task.add("delay", delay)
             var body = JSONFields("topic", topic)
             body.add("task", task)

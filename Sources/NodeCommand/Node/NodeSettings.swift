@@ -198,6 +198,18 @@ extension NodeSettings {
         if !reader.problems.isEmpty { throw SettingsError(problems: reader.problems) }
     }
 
+    /// The value without a unit, if `shown` prints the setting with one.
+    func plainNumber(of setting: NodeSetting) -> String? {
+        switch setting {
+        case .maxQueuedBytes: return String(maxQueuedBytes)
+        case .registerBytes: return String(registerBytes)
+        case .keepFiles:
+            let days = keepFiles / .seconds(86_400)
+            return Int(exactly: days).map { String($0) } ?? String(days)
+        default: return nil
+        }
+    }
+
     /// Each setting with its value as it would be said, for `--print-config`. Settings without a value show `-`.
     var shown: [(setting: NodeSetting, value: String)] {
         NodeSetting.allCases.map { setting in

@@ -8,7 +8,7 @@ struct Drain: AsyncParsableCommand {
         abstract: "Stop a node from taking new tasks.",
         discussion: """
             The node finishes its running tasks and hands the others to its peers. It stays in the cluster, and takes \
-            tasks again after a restart.
+            tasks again after a restart. Without --node, a node of the local cluster takes precedence over APUS_URL.
 
             Example: apus drain node-2 --wait --node https://queue.example.com
             """)
@@ -24,24 +24,32 @@ struct Drain: AsyncParsableCommand {
     private static let requestTimeout = Duration.seconds(5)
 
     func run() async throws {
-        let name = change.cluster.nodeName(name)
-        let client = try client()
+        let local = try localNode()
+        let name = local?.name ?? name
+        let client = try client(for: local)
         let (document, answer) = try await client.ask(
             .post, "/api/nodes/\(try pathStep(name, "node"))/drain", as: StatusDocument.self)
         change.say(answer, "Node \(document.node) is draining and takes no new tasks.")
         guard wait else { return }
         try await waitUntilDrained(name, client)
         guard !change.json else { return }
-        let restart = change.cluster.isLocal ? "Run `\(calledAs) restart \(name)`" : "Restart it"
+        let restart = local != nil ? "Run `\(calledAs) restart \(name)`" : "Restart it"
         say("Node \(name) is drained. \(restart) to put it back in service.")
     }
 
-    /// A local node gets the request directly, so draining it does not depend on its peers.
-    private func client() throws -> ClusterClient {
-        let client = try change.cluster.client()
-        guard change.cluster.isLocal, let index = LocalNodeIndex(argument: name) else { return client }
+    /// A node of the local cluster takes precedence over `APUS_URL`, because `drain` was released as a local command,
+    /// and an existing script must not start to drain a remote node of the same name.
+    private func localNode() throws -> ClusterState.Node? {
+        guard change.cluster.node == nil, let index = LocalNodeIndex(argument: name) else { return nil }
         let home = ClusterFolder()
-        let node = try home.require(index.number, in: home.require())
+        guard change.cluster.isLocal else { return try home.load()?.node(index.number) }
+        return try home.require(index.number, in: home.require())
+    }
+
+    /// A local node gets the request directly, so draining it does not depend on its peers.
+    private func client(for local: ClusterState.Node?) throws -> ClusterClient {
+        let client = try change.cluster.client()
+        guard let node = local else { return client }
         guard node.condition == .running else {
             throw CommandFailure("\(node.name) is not running (\(node.condition.text(at: .now)))")
         }

@@ -17,7 +17,7 @@ struct Get: AsyncParsableCommand {
 
     @Option(
         help: .time("Show the task as it was at this time: 5m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.pastTime)
+        transform: OptionValue.pastTimeOrSeconds)
     var at: Timestamp?
 
     @OptionGroup var options: ChangeOptions

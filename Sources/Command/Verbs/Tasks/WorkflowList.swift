@@ -18,7 +18,7 @@ struct WorkflowList: AsyncParsableCommand {
     @Option(
         help: .time(
             "Match workflows submitted since this time: 15m (ago), '2030-01-31 09:00' (local time) or RFC 3339."),
-        transform: OptionValue.pastTime)
+        transform: OptionValue.pastTimeOrSeconds)
     var since: Timestamp?
 
     @Option(help: .time("Match workflows submitted before this time."), transform: OptionValue.pastTime)
