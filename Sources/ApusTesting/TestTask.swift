@@ -175,7 +175,7 @@ struct TestTask {
         status = submission.onDependencyFailure == "cancel" ? .cancelled : .failed
         error = End.Failure(
             type: "dependency_failed",
-            message: "dependency \(parent.id) did not complete (status: \(parent.status.rawValue))", retryable: false)
+            message: "task \(parent.id), which it depends on, is \(parent.status.rawValue)", retryable: false)
     }
 
     /// It rests as its policy says, without the part that is random: each run of a test is the same.

@@ -139,6 +139,15 @@ import Testing
         #expect(try why(tasks[1], scope: "read").contains(tasks[0]))
     }
 
+    @Test func aSubmitTokenSeesTheStepThatBlocksAWorkflow() throws {
+        let token = try #require(try cluster.request("POST", "/api/tokens/app", #"{"scopes": ["submit"]}"#)["token"])
+        let workflow = try cluster.request(
+            "POST", "/api/workflows", #"{"tasks": [{"ref": "review", "task_type": "apus.wait"}]}"#, token: token)
+        let id = try #require(workflow["id"], "\(workflow.text)")
+        let why = try cluster.request("GET", "/api/tasks/\(id)/why", token: token)
+        #expect(why["blockers.0.name"] == "review", "\(why.text)")
+    }
+
     @Test func aRestrictedTokenLearnsNothingAboutOtherQueues() throws {
         let head = try cluster.blockKey("shop-7", waiting: 0, queue: "billing")[0]
         let behind = try cluster.submit(#""queue": "mail", "ordering_key": "shop-7""#)

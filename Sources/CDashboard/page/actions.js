@@ -183,17 +183,20 @@ async function pace(count, names) {
   );
 }
 
+const skippedNodes = (names) =>
+  names.length ? `. Skipped ${names.join(", ")}: no response, or too old for this filter` : "";
+
 // Retry or purge of all dead letters that fit a filter. `verb`: "retry" or "purge". `error`: what its `group` is called.
 export async function sweep(verb, filter, error) {
   const seen = Date.now() - 1000, again = verb === "retry", word = again ? "Retry" : "Purge";
   // A node counts the age from when it is asked. The second before the preview is for the way there: nothing is met that fails later.
   const bounded = () => ({ ...filter, age: (Date.now() - seen) / 1000 });
-  const [{ groups }, { tasks }] = await Promise.all([
+  const [{ groups, missing = [] }, { tasks }] = await Promise.all([
     get("/api/dead-letters/groups", bounded()),
     get("/api/dead-letters", { ...bounded(), limit: 10 }),
   ]);
   const count = sum(groups, (group) => group.count), notes = h("div");
-  if (!count) return toast("No dead letters match the filter");
+  if (!count) return toast(`No dead letters match the filter${skippedNodes(missing)}`);
   if (again) {
     pace(count, new Set(groups.flatMap((g) => g.queues))).then(
       (lines) => show(notes, lines.map((line) => line && notice(line))),
@@ -208,7 +211,7 @@ export async function sweep(verb, filter, error) {
     toast([
       `${again ? "Retrying" : "Purged"} ${plural(done, "task")}`,
       left ? `. Skipped ${number(left)} because the cluster or queue is full` : "",
-      missing.length ? `. No response from ${missing.join(", ")}` : "",
+      skippedNodes(missing),
     ]);
   }
   const until = iso(Math.min(now() - 1000, Date.parse(filter.until) || Infinity));

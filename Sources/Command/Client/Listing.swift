@@ -38,7 +38,11 @@ extension ListPage {
 
 /// A line that names the nodes whose data is missing from the output, if there are any.
 func incompleteNote(_ missing: [String]) -> [String] {
-    missing.isEmpty ? [] : ["This output is incomplete: \(missing.joined(separator: ", ")) did not respond."]
+    missing.isEmpty
+        ? []
+        : [
+            "This output is incomplete: \(missing.joined(separator: ", ")) did not respond, or is too old for this request."
+        ]
 }
 
 extension ClusterClient {

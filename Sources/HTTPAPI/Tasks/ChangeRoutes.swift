@@ -204,7 +204,8 @@ extension API {
         _ = try request.query([])
         do {
             var story = try await service.story(of: id)
-            let mayList = caller?.token.scopes.implied.contains(.read) ?? true
+            // A caller that can read a workflow can also list its steps.
+            let mayList = story.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
             if let token = caller?.token, token.hasPatterns || !mayList {
                 story.explanation = story.explanation.restricted(mayList: mayList) { task in
                     guard token.hasPatterns else { return true }

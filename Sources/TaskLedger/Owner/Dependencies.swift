@@ -133,12 +133,13 @@ extension TaskRecord {
         }
         guard completed + open < needed else { return .waits }
         let failed = zip(dependencies.parents, parents).first { $1.map { $0.end != .completed } ?? false }
+        // A cancelled task's error is not stored but derived here, so new wording would change tasks in released data.
         let failure = failed.map { id, outcome in
             TaskFailure(
                 type: "dependency_failed",
                 message: outcome?.end == .lost
                     ? "dependency \(id) finished, but its result expired (result_ttl) before this task received it"
-                    : "dependency \(id) did not complete (status: \(outcome?.end.name ?? "unknown"))",
+                    : "task \(id), which it depends on, is \(outcome?.end.name ?? "unknown")",
                 isRetryable: false)
         }
         return dependencies.onFailure == .fail ? .ends(.failed, failure) : .ends(.cancelled, failure)

@@ -69,6 +69,6 @@ extension CommandFailure {
     init(partialOn nodes: [String]) {
         self.init(
             "some tasks may have been skipped because of a timeout or failover on \(nodes.joined(separator: ", ")); "
-                + "run the command again")
+                + "run the command again, or upgrade the node if its version does not support the filter")
     }
 }

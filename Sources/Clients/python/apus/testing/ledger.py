@@ -268,7 +268,7 @@ class Ledger:
             case "fail" | "cancel" as verdict:
                 failed = next(id for id in task.spec.depends_on if task.parents.get(id, {}).get("status") not in (None, "completed"))
                 task.error = {
-                    "type": "dependency_failed", "message": f"dependency {failed} did not complete (status: {task.parents[failed]['status']})",
+                    "type": "dependency_failed", "message": f"task {failed}, which it depends on, is {task.parents[failed]['status']}",
                     "retryable": False}
                 self.end(task, "failed" if verdict == "fail" else "cancelled")
 
