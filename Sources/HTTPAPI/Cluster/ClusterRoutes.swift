@@ -11,7 +11,12 @@ extension Route {
             method: .get, path: "/api/workers", aliases: ["/workers"], scope: .watch,
             operation: Operation(
                 id: "listWorkers", summary: "List workers and node slots, with the tasks that they are running.",
-                answers: [.init(status: 200, description: "The workers and slots.", schema: "Workers")]),
+                answers: [
+                    .init(
+                        status: 200,
+                        description: "The worker processes and each node's own task slots, with their running tasks.",
+                        schema: "Workers")
+                ]),
             handler: { try await $0.workers($1) }),
         Route(
             method: .get, path: "/api/cluster", scope: .watch,
@@ -36,7 +41,7 @@ extension Route {
             operation: Operation(
                 id: "recoverCluster",
                 summary:
-                    "Force recovery without the missing voters and replicas. Use this only if they are permanently lost.",
+                    "Force the cluster to continue without its unreachable nodes. Use this only if those nodes are permanently lost.",
                 parameters: [.giveUp],
                 answers: [
                     .init(

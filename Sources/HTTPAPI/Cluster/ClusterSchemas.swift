@@ -29,7 +29,10 @@ extension Schemas {
         "task_types": array(string),
         "queues": described(array(string), "The queues that the worker serves. Empty means all."),
         "slots": described(nullable(count), "The number of tasks that the worker can run concurrently."), "busy": count,
-        "stuck": described(count, "Slots whose handlers are still running after their attempts ended."),
+        "stuck": described(
+            count,
+            "The number of slots occupied by handlers that kept running after their attempt ended, for example after a timeout."
+        ),
         "shared_name": described(
             boolean, "True if several processes use this worker name, which makes them lose their leases to each other."
         ),
@@ -126,7 +129,7 @@ extension Schemas {
 
     private static let recoveryLedger = object([
         "id": count, "founder": string, "primary": string,
-        "replicas": described(array(string), "All nodes that hold an up-to-date replica."),
+        "replicas": described(array(string), "All nodes that hold an up-to-date replica of this task partition."),
         "living": described(array(string), "The nodes in `replicas` that are reachable and still have their data."),
     ])
 

@@ -56,7 +56,8 @@ extension API {
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
             report.isRequired = try await changeSettings(.seal(isRequired)).isSealed
         } else if await service.currentSettings()?.isSealed != false {
-            throw Problem.unchanged("\(service.nodeName) could not confirm the current cluster settings")
+            throw Problem.unchanged(
+                "\(service.nodeName) could not verify that its cluster settings are up to date; try again")
         }
         return json(KeyDocument(report))
     }

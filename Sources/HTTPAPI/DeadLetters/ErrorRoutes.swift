@@ -100,10 +100,11 @@ extension Schemas {
 
     static let failure = object([
         "type": string, "message": string, "retryable": boolean,
-        "cause": described(string, "The line of the message that states the error."),
-        "place": described(nullable(string), "The file, line and function in your application's code."),
-        "version": described(nullable(string), "The worker's app version, if the message includes it."),
-        "trace": described(nullable(string), "The rest of the message, usually a stack trace."),
+        "cause": described(string, "The line of the error message that states the cause."),
+        "place": described(
+            nullable(string), "Where the error occurred in your application's code: file, line and function."),
+        "version": described(nullable(string), "The worker's app version, if the error message includes it."),
+        "trace": described(nullable(string), "The rest of the error message, usually a stack trace."),
         "group": described(nullable(errorGroup), "The error's group in /api/errors. Set only for a task's own error."),
     ])
 
@@ -149,7 +150,9 @@ extension Schemas {
         "open": count, "completed": count,
         "failed": count, "cancelled": count,
         "unknown": described(
-            count, "Tasks that are no longer tracked, because they changed owners or 8 newer retries were started."),
+            count,
+            "Retried tasks whose status is unknown, because they moved to another node or 8 newer bulk retries have started."
+        ),
         "missing": missing,
     ])
 
@@ -160,7 +163,7 @@ extension Schemas {
                     "name": words(Trouble.Name.allCases.map(\.rawValue)), "text": string,
                     cause: described(
                         words(Trouble.Whose.allCases.map(\.rawValue)),
-                        "The likely cause: your code, an outside service, a setting, too little capacity, or the cluster itself."
+                        "The likely cause: your code, an external service, a setting, too little capacity, or the cluster itself."
                     ),
                     "since": nullable(time), "task_type": nullable(string), "queue": nullable(string),
                     "version": nullable(string), "group": nullable(errorGroup),

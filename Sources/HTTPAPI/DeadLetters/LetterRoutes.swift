@@ -65,7 +65,8 @@ extension Route {
                 "Only dead letters that failed at least this many seconds ago."),
             .query(
                 "error", ["type": "string"],
-                "Only dead letters with this error type, error message substring, or group message."),
+                "Only dead letters whose error has this type, contains this text, or belongs to the group with this `message`."
+            ),
             .group, .text,
         ] + Operation.Parameter.timeRange(of: "dead letters that failed")
 
@@ -77,7 +78,11 @@ extension Route {
             method: .post, path: "/api/dead-letters/\(verb)", scope: .admin,
             operation: Operation(
                 id: id, summary: summary, body: "LetterFilter", isBodyOptional: true,
-                answers: [.init(status: 200, description: "The number of affected dead letters.", schema: "Sweep")],
+                answers: [
+                    .init(
+                        status: 200, description: "The number of dead letters that were retried or deleted.",
+                        schema: "Sweep")
+                ],
                 problems: [.malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput]),
             handler: handler)
     }
@@ -203,7 +208,9 @@ extension Schemas {
             "until": described(time, "Only dead letters that failed before this time."),
             "group": described(errorGroup, "The ID of an error group from /api/errors."),
             "error": described(
-                nullable(string), "Only dead letters with this error type, error message substring, or group message."),
+                nullable(string),
+                "Only dead letters whose error has this type, contains this text, or belongs to the group with this `message`."
+            ),
         ],
     ]
 

@@ -28,7 +28,12 @@ extension Route {
                         "Lists only this queue, with zeros if it has never been used. The totals still cover all queues."
                     )
                 ],
-                answers: [.init(status: 200, description: "An estimate based on the last minute.", schema: "Scaling")],
+                answers: [
+                    .init(
+                        status: 200,
+                        description: "The required slots and nodes, estimated from the last minute's load.",
+                        schema: "Scaling")
+                ],
                 problems: [.invalidInput, .unavailable]),
             handler: { try await $0.scaling($1) }),
     ]
@@ -72,7 +77,7 @@ extension Schemas {
                 "name": string, "arrival_rate": described(number, "Tasks submitted per second."),
                 "run_seconds": described(
                     nullable(number),
-                    "Mean run time over the last minute. If no task finished, how long the oldest task has been running."
+                    "Mean task run time over the last minute. If no task finished in that minute, this is the run time so far of the longest-running task."
                 ),
                 "ready": count, "running": count, "slots_wanted": number,
             ])),

@@ -49,7 +49,7 @@ extension Operation.Parameter {
     static let declared = Self(
         name: "Apus-Declared", place: "header", schema: ["type": "string", "examples": ["resize, load"]],
         description:
-            "Task types to accept even if no worker has served them yet, as a comma-separated list (RFC 9651)."
+            "Task types to accept even if no worker has registered them yet, as a comma-separated list (RFC 9651)."
     )
     static let id = Self(
         name: "id", place: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")

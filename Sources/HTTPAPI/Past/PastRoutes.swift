@@ -58,7 +58,7 @@ extension Operation.Parameter {
         .query("queue", ["type": "string"], "Only tasks in this queue."),
         .query(
             "by", Schemas.words(PastQuery.Dimension.allCases.map(\.rawValue)),
-            "The dimension by which to group `totals`."),
+            "Group `totals` by task type or by queue."),
     ]
 }
 

@@ -32,7 +32,7 @@ extension Schemas {
             pastFigures(and: [
                 "name": string,
                 "worst_at": described(
-                    nullable(time), "The time of the row in which any node had the highest p95 run time."),
+                    nullable(time), "The time interval with the highest p95 run time on any node."),
             ])),
         "marks": array(
             object([

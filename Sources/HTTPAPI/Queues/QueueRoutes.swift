@@ -141,7 +141,9 @@ extension Schemas {
         "queues": array(reference("Queue")),
         "aging_seconds": described(number, "A waiting task gains one priority level each time this many seconds pass."),
         "overtaken_at_most_seconds": described(
-            number, "A task can only be overtaken by tasks that arrive at most this many seconds after it."),
+            number,
+            "Starvation limit: a task that arrives more than this many seconds after a waiting task cannot start ahead of it."
+        ),
     ])
 
     static let queueSettings: [String: JSONValue] = [

@@ -108,7 +108,7 @@ extension API {
         case .refused(let refusal): throw problem(of: refusal, request)
         case .unavailable(let reason): throw Problem.unchanged(reason)
         case .unconfirmed(let reason):
-            throw Problem.unavailable("\(reason); the schedule may still be deleted", retryAfter: 2)
+            throw Problem.unavailable("\(reason); the deletion of the schedule may still take effect", retryAfter: 2)
         }
     }
 
@@ -189,11 +189,13 @@ extension Schemas {
                 "payload": [:],
                 "max_retries": described(
                     nullable(count),
-                    "Null if the queue's setting applies at each run. The same holds for `retry` and `timeout`."),
+                    "The retry limit, or null if each run uses the queue's default. `retry` and `timeout` can be null for the same reason."
+                ),
                 "retry": nullable(retryPolicy), "timeout": nullable(number), "expires_in": nullable(number),
                 "callback_url": nullable(string),
             ]) { $1 }),
-        "version": described(count, "Increases with every change."), "created_at": time,
+        "version": described(count, "The schedule's version number, which increases with every change."),
+        "created_at": time,
         "changed_at": described(
             time, "When the schedule was last changed. Runs that were due before then are dropped."),
         "next": described(array(time), "The upcoming run times, without jitter. Empty while the schedule is paused."),
@@ -205,7 +207,7 @@ extension Schemas {
                     "task_id": described(
                         uuid,
                         "The task submitted by this run or, for a skipped run, the task that was still unfinished."),
-                ])), "The most recent runs known to the `home` node, newest first."),
+                ])), "The most recent runs, newest first, as recorded by the node that triggers the schedule (`home`)."),
         "missed": described(
             array(time),
             "Recent runs that could not be triggered in time and will not be made up, newest first."),

@@ -122,7 +122,7 @@ extension Schemas {
     private static let endpoint = "If set, nodes run tasks of this type by sending them to this URL in a POST request."
 
     private static let concurrency =
-        "Maximum number of running tasks of this type, counted separately for the tasks that each node owns."
+        "Maximum number of running tasks of this type. The limit is not cluster-wide: each node applies it to the tasks that it owns."
 
     static let taskTypeChange: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,

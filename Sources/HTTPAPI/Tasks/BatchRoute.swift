@@ -33,7 +33,10 @@ extension API {
         }
         let outcomes = specs.isEmpty ? [] : await submit(specs, of: body)
         guard outcomes.count == specs.count else {
-            throw Problem(.internalError, "the node did not report whether every task in the batch was accepted")
+            throw Problem(
+                .internalError,
+                "an internal error occurred, and some tasks in the batch may have been accepted; check the task list before resubmitting"
+            )
         }
         let document = answer(to: items, specs, outcomes)
         return json(

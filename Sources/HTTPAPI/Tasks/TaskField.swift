@@ -80,7 +80,7 @@ extension Schemas {
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.retries)),
                 "default": .integer(Int64(plain.retry.maxRetries)),
                 "description":
-                    "The number of attempts after the first. The queue or the declared task type can set a different default.",
+                    "Maximum number of retries after the first attempt. The queue or the declared task type can set a different default.",
             ]
         case .retry: retry
         case .timeout: seconds("Time limit for each attempt, in seconds. Defaults to 300.", upTo: Limits.timeoutSeconds)

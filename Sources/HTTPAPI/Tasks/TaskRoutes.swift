@@ -55,7 +55,11 @@ extension Route {
                         "cursor", ["type": "string", "format": "uuid"],
                         "The `next_cursor` of the previous response, to continue where that request stopped."),
                 ],
-                answers: [.init(status: 200, description: "The number of affected tasks.", schema: "Cancelled")],
+                answers: [
+                    .init(
+                        status: 200, description: "The number of tasks that were cancelled or asked to stop.",
+                        schema: "Cancelled")
+                ],
                 problems: [.invalidInput]),
             handler: { try await $0.cancelAll($1) }),
         Route(
@@ -106,7 +110,8 @@ extension Route {
             .query("task_type", ["type": "string"], "Only tasks of this type."),
             .query("schedule", ["type": "string"], "Only tasks submitted by this schedule."),
             .metadata, .text,
-            .query("in", Schemas.words(["payload"]), "Also search for `text` in payloads."),
+            .query(
+                "in", Schemas.words(["payload"]), "Also search task payloads for the value of the `text` parameter."),
             .query("waiting", Schemas.waitReason, "Only tasks that are waiting for this reason."),
             .query("workflow", Schemas.uuid, "Only tasks in this workflow."), .group,
         ] + Operation.Parameter.submissionTimeRange(of: "tasks")
@@ -157,7 +162,10 @@ extension API {
         let outcomes = await submit([spec], of: request.body)
         guard case .accepted(let accepted) = outcomes.first else {
             guard case .refused(let refusal) = outcomes.first else {
-                throw Problem(.internalError, "the node did not report whether the task was accepted")
+                throw Problem(
+                    .internalError,
+                    "an internal error occurred, and the task may have been accepted; check the task list before resubmitting"
+                )
             }
             throw problem(of: refusal, taskType: spec.type)
         }

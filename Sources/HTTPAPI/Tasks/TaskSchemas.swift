@@ -73,7 +73,8 @@ extension Schemas {
         "scheduled_for": described(nullable(time), "The scheduled time of the run that created the task."),
         "cancel_requested": boolean,
         "workflow": described(nullable(uuid), "The workflow that the task belongs to, if any."),
-        "duplicates_discarded": described(count, "Results that were discarded because the task had already finished."),
+        "duplicates_discarded": described(
+            count, "The number of duplicate results that were discarded because the task had already finished."),
         "error": nullable(failure),
         "progress": described(
             nullable(
@@ -97,7 +98,8 @@ extension Schemas {
         ]),
         "awaited": described(
             array(parent),
-            "The tasks and signals that the task's attempts have waited for. `status` is null until one finishes."),
+            "The tasks and signals that this task has waited for. An entry's `status` is null until its task finishes or its signal is sent."
+        ),
         "group": string, "after_group": string,
     ]) { $1 }
 
@@ -160,12 +162,17 @@ extension Schemas {
                 "attempt": nullable(count),
                 "term": described(
                     nullable(count),
-                    "The ownership term in which the attempt was leased. It increases when the task changes owners."),
+                    "The task's ownership epoch when the attempt was leased: a counter that increases when another node becomes the task's owner."
+                ),
                 "priority": described(nullable(count), "The new priority, for a `changed` event."),
-                "counts": described(nullable(boolean), "Whether the interruption counts toward the poison task limit."),
+                "counts": described(
+                    nullable(boolean),
+                    "Whether this interruption counts toward the limit at which a repeatedly interrupted task fails as `poison`."
+                ),
                 "error": nullable(failure),
             ])),
-        "cut": described(count, "The number of older attempts, changes and runs that are no longer retained."),
+        "cut": described(
+            count, "The number of older attempts, changes and runs that were dropped from the task's history."),
     ])
 
     private static let blocker = object(
@@ -187,7 +194,9 @@ extension Schemas {
 
     static let why = object([
         "id": uuid,
-        "status": described(nullable(status), "Null if the task's owner is unreachable or the task has been evicted."),
+        "status": described(
+            nullable(status),
+            "The task's status. Null if the node that owns the task is unreachable or no longer stores it."),
         "node": nullable(string),
         "reason": words(Explanation.Reason.allCases.map(\.rawValue)),
         "detail": described(string, "A human-readable explanation. Its wording can change between releases."),
@@ -196,7 +205,7 @@ extension Schemas {
         "waits_for": described(array(uuid), "The unfinished tasks that this task depends on."),
         "waiting": described(
             nullable(waitReason),
-            "The wait reason as shown in task lists and totals, or null if the task is not waiting."),
+            "Why the task is waiting, as reported in task lists and task counts. Null if the task is not waiting."),
         "blockers": described(
             array(blocker),
             "Up to \(Limits.blockers) tasks, signals or limits that block the task. For an ordering key, this is the key's first "

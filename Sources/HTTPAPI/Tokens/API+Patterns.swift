@@ -23,7 +23,7 @@ extension API {
         case .own: break
         case .refusal:
             if route.scope == .watch || route.scope == .any { break }
-            throw .outside(token, "this route covers all queues and task types")
+            throw .outside(token, "this route requires a token with access to all queues and task types")
         case .task: try await requireWithinPatterns(try taskID(request))
         case .lease: if let lease = WorkerLease(request.parameter) { try await requireWithinPatterns([lease]) }
         case .filter: try requireWithinPatterns(filter: try request.query([], andAnyAfter: ""))
@@ -33,10 +33,10 @@ extension API {
     func requireWithinPatterns(filter query: [String: String]) throws(Problem) {
         guard let token = confined else { return }
         guard query["queue"].map(token.covers(queue:)) ?? token.queues.isEmpty else {
-            throw .outside(token, "?queue must be set to one of those queues")
+            throw .outside(token, "set ?queue to a queue that the token allows")
         }
         guard query["task_type"].map(token.covers(type:)) ?? token.types.isEmpty else {
-            throw .outside(token, "?task_type must be set to one of those types")
+            throw .outside(token, "set ?task_type to a task type that the token allows")
         }
     }
 
@@ -158,7 +158,7 @@ extension API {
             for awaited in suspension.awaited {
                 if awaited.signal == nil, try await isWithinPatterns(awaited.id) == true { continue }
                 let problem = Problem.outside(
-                    token, "the task tried to wait for a signal or for a task outside that restriction")
+                    token, "the task tried to wait for a signal or another task that the token cannot access")
                 checked[place].outcome = .failed(
                     TaskFailure(type: "cannot_wait", message: problem.document.detail, isRetryable: false))
                 break

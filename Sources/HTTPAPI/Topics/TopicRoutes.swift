@@ -97,7 +97,10 @@ extension API {
         switch await service.publish(message, reading: task) {
         case .accepted(let accepted, let draft):
             guard let document = PublishedDocument(topic: topic, accepted, of: draft), let id = document.id else {
-                throw Problem(.internalError, "the node did not report whether every task of the message was accepted")
+                throw Problem(
+                    .internalError,
+                    "an internal error occurred, and the message may have been published; check the workflow list before publishing it again"
+                )
             }
             return json(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(id)"],
@@ -107,7 +110,8 @@ extension API {
         case .unreadable(let subscription):
             throw Problem(
                 .internalError,
-                "this node cannot parse the task of subscription \(quoted(subscription)); nothing was published")
+                "this node cannot parse the task definition in subscription \(quoted(subscription)); nothing was published"
+            )
         case .payloadTooLarge(let subscription):
             throw Problem.invalid(
                 "/payload",
@@ -130,7 +134,7 @@ extension API {
         case .unavailable:
             throw Problem.unavailable(
                 await service.unreadiness()
-                    ?? "\(service.nodeName) could not confirm the current subscriptions; try again")
+                    ?? "\(service.nodeName) could not verify that its subscriptions are up to date; try again")
         }
     }
 
@@ -148,7 +152,8 @@ extension API {
             return json(PublishedDocument(topic: topic, document), headers: headers)
         } catch .expired {
             throw Problem(
-                .resultExpired, "this message was already published as \(id), whose result_ttl has passed", id: id)
+                .resultExpired,
+                "this message was already published as \(id), which has finished and is no longer stored", id: id)
         } catch {
             throw Problem(
                 .unavailable,

@@ -23,7 +23,8 @@ extension Route {
             method: .post, path: "/api/signals/{signal}", scope: .submit,
             operation: Operation(
                 id: "sendSignal",
-                summary: "Send a signal to the tasks that wait for it, now or before its TTL passes.",
+                summary:
+                    "Send a signal to the tasks that wait for it. Tasks that start waiting later also receive it, until its TTL expires.",
                 parameters: [.signal, .ttl(default: "a week")], body: "SignalValue", isBodyOptional: true,
                 answers: [
                     .init(
@@ -48,7 +49,8 @@ extension Route {
                 id: "\(verb)Task", summary: summary, parameters: [.id], body: body, isBodyOptional: true,
                 answers: [
                     .init(
-                        status: 200, description: "The task has finished, through this request or an earlier one.",
+                        status: 200,
+                        description: "The task was completed or failed by this request, or had already finished.",
                         schema: "Answer")
                 ],
                 problems: [
@@ -159,7 +161,7 @@ extension API {
         case .storageFull: throw .storageFull
         case .refused(.late):
             throw .unavailable(
-                "the internal task that stores this signal or file was cancelled during the request; nothing was stored; try again"
+                "the signal or file was not stored, because the write was cancelled; try again"
             )
         case .refused(let refusal): throw problem(of: refusal, taskType: TaskSpec.waitType)
         }

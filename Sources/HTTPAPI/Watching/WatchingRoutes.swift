@@ -64,7 +64,7 @@ extension Route {
                     .init(
                         status: 200,
                         description:
-                            "Rows for the time range, or per-second values if the request has `seconds` or no parameters.",
+                            "Task statistics with one row per interval, or per-second statistics if the request has `seconds` or no parameters.",
                         schema: "HistoryAnswer")
                 ],
                 problems: [.invalidInput]),

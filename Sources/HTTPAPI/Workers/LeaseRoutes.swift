@@ -17,7 +17,8 @@ extension Route {
                 answers: [
                     .init(
                         status: 200,
-                        description: "Returned as soon as there are tasks to run or stop, or when `wait` elapses.",
+                        description:
+                            "The tasks to run and the tasks to stop. The response is sent as soon as there are any, or when `wait` elapses.",
                         schema: "Leases"
                     )
                 ],
@@ -204,7 +205,11 @@ extension API {
         case .settled(let isRecorded, let status, let next):
             return json(VerdictDocument(lease, isRecorded: isRecorded, status: status, next: next))
         case .unavailable(let reason): throw Problem.unavailable(reason)
-        case nil: throw Problem(.internalError, "the node did not confirm the reported result")
+        case nil:
+            throw Problem(
+                .internalError,
+                "an internal error occurred, and the attempt's result may not have been recorded; send the report again"
+            )
         }
     }
 

@@ -129,7 +129,7 @@ extension Schemas {
                         "payload": described([:], "The payload, exactly as submitted."), "run": count, "attempt": count,
                         "token": described(
                             string,
-                            "The fencing token, ordered by its numeric parts. Pass it to external systems so that they can reject stale attempts."
+                            "The fencing token. Pass it to external systems so that they can reject stale attempts. To order two tokens, compare their numeric parts from left to right."
                         ),
                         "timeout": described(number, "Time limit for this attempt, in seconds."),
                         "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,

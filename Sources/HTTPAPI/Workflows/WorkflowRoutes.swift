@@ -106,7 +106,10 @@ extension API {
         switch await service.submit(draft) {
         case .accepted(let accepted):
             guard let document = AcceptedWorkflowDocument(accepted, of: draft) else {
-                throw Problem(.internalError, "the node did not report whether every task in the workflow was accepted")
+                throw Problem(
+                    .internalError,
+                    "an internal error occurred, and the workflow may have been accepted; check the workflow list before resubmitting"
+                )
             }
             return json(
                 document, status: .accepted, headers: [.location: "/api/workflows/\(document.id)"],
@@ -144,7 +147,8 @@ extension API {
             return try archived(document, id, headers)
         } catch .expired {
             throw Problem(
-                .resultExpired, "this request was already accepted as workflow \(id), whose result_ttl has passed",
+                .resultExpired,
+                "this request was already accepted as workflow \(id), which has finished and is no longer stored",
                 id: id)
         } catch {
             throw Problem(
@@ -222,7 +226,9 @@ extension API {
     func workflow(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        let gone = Problem(.resultExpired, "workflow \(id) has finished, and its result_ttl has passed", id: id)
+        let gone = Problem(
+            .resultExpired, "workflow \(id) has finished and is no longer stored, because its result_ttl has passed",
+            id: id)
         return try await ask(aboutWorkflow: id, gone: gone) {
             do {
                 let workflow = try await service.workflow(id)
@@ -237,7 +243,9 @@ extension API {
     func workflowGraph(_ request: APIRequest) async throws -> Response {
         let id = try taskID(request)
         _ = try request.query([])
-        let gone = Problem(.resultExpired, "workflow \(id) has finished, and its result_ttl has passed", id: id)
+        let gone = Problem(
+            .resultExpired, "workflow \(id) has finished and is no longer stored, because its result_ttl has passed",
+            id: id)
         let graph = try await ask(aboutWorkflow: id, gone: gone) {
             do {
                 let workflow = try await service.workflow(id)

@@ -129,7 +129,7 @@ extension Schemas {
                 "text": string,
             ])),
         "The task that blocks the workflow or caused it to fail. If "
-            + "several reasons apply, the first in the enumeration is reported.")
+            + "several reasons apply, the one listed first among the allowed values is reported.")
 
     static let workflowGraph = object([
         "id": uuid, "name": nullable(string), "status": workflowStatus, "steps": workflowSteps,
@@ -139,7 +139,7 @@ extension Schemas {
                 object([
                     "index": count, "name": string,
                     "task_type": described(
-                        nullable(string), "Null if this graph node (box) contains several task types."),
+                        nullable(string), "The task type. Null if this graph node (box) contains several task types."),
                     "role": workflowRole,
                     "after": described(array(count), "Indexes of the entries of `boxes` that this one depends on."),
                     "steps": workflowSteps,
@@ -147,7 +147,7 @@ extension Schemas {
                         array(object(["id": uuid, "name": string, "status": status])),
                         "Up to \(Limits.tasksOfBox) tasks, failed ones first."),
                 ])),
-            "Up to \(Limits.boxes) graph nodes. \(Limits.boxedTasks) or more tasks with the same type and dependencies share one box."
+            "Up to \(Limits.boxes) graph nodes. \(Limits.boxedTasks) or more tasks with the same type and dependencies are combined into one graph node (box)."
         ),
     ])
 
@@ -179,7 +179,9 @@ extension Schemas {
                 "id": uuid, "name": nullable(string),
                 "status": words(["running", "paused", "failing", "completed", "failed", "cancelled"]),
                 "node": nullable(string), "created_at": time, "finished_at": nullable(time),
-                "steps": described(nullable(workflowSteps), "Null if the workflow's owner did not report step counts."),
+                "steps": described(
+                    nullable(workflowSteps), "Step counts. Null if the node that owns the workflow did not report them."
+                ),
                 "held_by": workflowHold,
             ])), "next_cursor": nullable(uuid),
         "missing": described(array(string), "Nodes that did not respond. Their workflows are not listed."),
