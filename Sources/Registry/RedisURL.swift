@@ -34,7 +34,7 @@ public struct RedisURL: Hashable, Sendable, CustomStringConvertible {
         }
         var rest = text[separator.upperBound...]
         guard !rest.contains("#") else {
-            throw Invalid(reason: "the Redis URL must not contain a fragment")
+            throw Invalid(reason: "the Redis URL must not contain a fragment (#...); write a # in a password as %23")
         }
         let query = rest.drop { $0 != "?" }
         rest = rest[..<query.startIndex]

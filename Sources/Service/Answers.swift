@@ -70,7 +70,9 @@ extension ClusterService {
         case .accepted(let task): id = task.id
         case .refused(.unconfirmed), .refused(.keyPending), nil:
             return .refused(
-                .unavailable("the responsible node did not respond in time, so nothing was stored; try again"))
+                .unavailable(
+                    "the node that stores this signal or file did not respond in time, so nothing was stored; try again"
+                ))
         case .refused(let refusal): return .refused(refusal)
         }
         do throws(Untold) {

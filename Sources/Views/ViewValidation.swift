@@ -25,7 +25,7 @@ extension View {
             zip(holders, holders.dropFirst()).allSatisfy { $0.name < $1.name }
         }
 
-        try require(number >= 1, "the view number is 0")
+        try require(number >= 1, "the configuration version must be at least 1")
         try require(members.count <= Limits.members, "too many members (\(members.count))")
         try require(
             zip(members, members.dropFirst()).allSatisfy { $0.id.name < $1.id.name }, "members are not sorted by name")
@@ -36,25 +36,29 @@ extension View {
                 member(voter.name)?.voter == voter,
                 "voter \(voter) does not match the name and data directory of any member")
         }
-        try require(tieMark == nil || voters.count == 2, "a tie-breaker mark requires 2 voters, found \(voters.count)")
+        try require(
+            tieMark == nil || voters.count == 2, "the Redis tiebreaker requires exactly 2 voters, found \(voters.count)"
+        )
         try require(exits.count <= Limits.members, "too many departed nodes (\(exits.count))")
         try require(zip(exits, exits.dropFirst()).allSatisfy { $0 < $1 }, "departed nodes are not sorted")
         try require(exits.allSatisfy { member($0) == nil }, "a current member is listed as departed")
         try require(ledgers.count <= Limits.ledgers, "too many ledgers (\(ledgers.count))")
-        try require(zip(ledgers, ledgers.dropFirst()).allSatisfy { $0.id < $1.id }, "ledgers are not sorted by ID")
-        try require(nextLedger.rawValue >= 1, "the next ledger ID is L0")
+        try require(
+            zip(ledgers, ledgers.dropFirst()).allSatisfy { $0.id < $1.id },
+            "ledgers (task partitions) are not sorted by ID")
+        try require(nextLedger.rawValue >= 1, "the next ledger (task partition) ID must be at least L1")
         for ledger in ledgers {
             try require(
                 ledger.id.rawValue >= 1 && ledger.id < nextLedger,
-                "ledger \(ledger.id) is not below the next ledger ID \(nextLedger)")
-            try require(ledger.term >= .first, "ledger \(ledger.id) has invalid term \(ledger.term)")
+                "task partition ID \(ledger.id) must be at least L1 and below the next unused ID \(nextLedger)")
+            try require(ledger.term >= .first, "task partition \(ledger.id) has invalid ownership epoch \(ledger.term)")
             try require(
                 ledger.backups.count < Limits.replicas,
-                "ledger \(ledger.id) has too many replicas (\(ledger.backups.count))")
-            try require(ascends(ledger.backups), "the replicas of ledger \(ledger.id) are not sorted by name")
+                "task partition \(ledger.id) has too many replicas (\(ledger.backups.count))")
+            try require(ascends(ledger.backups), "the replicas of task partition \(ledger.id) are not sorted by name")
             try require(
                 ledger.backups.allSatisfy { $0.name != ledger.primary.name },
-                "the primary of ledger \(ledger.id) is also listed as its replica")
+                "the owner of task partition \(ledger.id) is also listed as its replica")
         }
         try require(shards.count == Limits.keyShards, "invalid key shard count (\(shards.count))")
         if ledgers.isEmpty {
@@ -64,14 +68,16 @@ extension View {
             try require(shards.allSatisfy(listed.contains), "a key shard belongs to an unlisted ledger")
             for move in moves {
                 let isMove = listed.contains(move.to) && shards[Int(move.shard.rawValue)] != move.to
-                try require(isMove, "a key shard move targets its current ledger or an unlisted ledger")
+                try require(isMove, "a key shard is moving to its current ledger (task partition) or to an unknown one")
             }
         }
-        try require(!ledgers.isEmpty || moves.isEmpty, "a key shard move is planned, but there are no ledgers")
+        try require(
+            !ledgers.isEmpty || moves.isEmpty, "a key shard move is planned, but there are no ledgers (task partitions)"
+        )
         try require(
             zip(moves, moves.dropFirst()).allSatisfy { $0.shard < $1.shard }, "key shard moves are not sorted by shard")
         try settings.validate()
-        try require(losses.count <= Limits.lostLedgers, "too many lost ledgers (\(losses.count))")
+        try require(losses.count <= Limits.lostLedgers, "too many lost task partitions (\(losses.count))")
     }
 
     /// Throws unless this view may be proposed after `previous`: the rules that safety rests on, for any proposer.
@@ -85,49 +91,56 @@ extension View {
             guard holds else { throw .illegalChange(what()) }
         }
         try validate()
-        try require(cluster == previous.cluster, "the view belongs to another cluster")
+        try require(
+            cluster == previous.cluster, "the new configuration has a different cluster ID than the current one")
         let isForced = isForced(after: previous)
         for (shard, ledger) in previous.shards.enumerated() where shards[shard] != ledger && self.ledger(ledger) != nil
         {
             let isPlanned = previous.moves.contains { Int($0.shard.rawValue) == shard && $0.to == shards[shard] }
-            try require(isPlanned, "key shard \(shard) moved without a planned move")
+            try require(isPlanned, "key shard \(shard) moved to another task partition unexpectedly")
         }
-        try require(number == previous.number &+ 1 || isForced, "view \(number) cannot follow view \(previous.number)")
+        try require(
+            number == previous.number &+ 1 || isForced,
+            "version \(number) cannot directly follow version \(previous.number)")
         let (firstNew, overflow) = previous.nextLedger.rawValue.addingReportingOverflow(
             isForced ? Limits.forcedLedgerJump : 0)
         try require(
             !overflow && nextLedger.rawValue >= firstNew,
-            "the next ledger ID decreased, or did not skip ahead in a forced view")
+            "the next ledger (task partition) ID decreased, or did not skip ahead in a forced recovery")
         try require(
             exits.allSatisfy { previous.member($0) != nil }, "a node is listed as departed but was never a member")
         for ledger in ledgers {
             guard let before = previous.ledger(ledger.id) else {
-                try require(ledger.id.rawValue >= firstNew, "ledger ID \(ledger.id) may have been used before")
-                try require(ledger.backups.isEmpty, "new ledger \(ledger.id) lists replicas that have no data yet")
+                try require(ledger.id.rawValue >= firstNew, "task partition ID \(ledger.id) may have been used before")
+                try require(
+                    ledger.backups.isEmpty, "new task partition \(ledger.id) lists replicas that have no data yet")
                 continue
             }
             let isPassedOn =
                 ledger.term > before.term && ledger.founder == ledger.primary && before.primary != before.founder
-            try require(ledger.founder == before.founder || isPassedOn, "the founder of ledger \(ledger.id) changed")
+            try require(
+                ledger.founder == before.founder || isPassedOn,
+                "the original owner of task partition \(ledger.id) changed")
             if isForced {
                 let jump = number &- previous.number
                 try require(
                     ledger.term.rawValue &- before.term.rawValue == jump,
-                    "the term of ledger \(ledger.id) did not skip ahead in a forced view")
+                    "the ownership epoch of task partition \(ledger.id) did not skip ahead in a forced recovery")
             }
             if ledger.term == before.term {
                 try require(
-                    ledger.primary == before.primary, "the primary of ledger \(ledger.id) changed within a term")
+                    ledger.primary == before.primary,
+                    "the owner of task partition \(ledger.id) changed without a new ownership epoch")
                 let process = previous.member(before.primary.name)?.id
                 try require(
                     !isAvailable(ledger) || member(ledger.primary.name)?.id == process,
-                    "the primary of ledger \(ledger.id) restarted without starting a new term")
+                    "the owner of task partition \(ledger.id) restarted without a new ownership epoch")
             } else {
-                try require(ledger.term > before.term, "the term of ledger \(ledger.id) decreased")
+                try require(ledger.term > before.term, "the ownership epoch of task partition \(ledger.id) decreased")
                 let listed = before.replicas
                 try require(
                     ledger.replicas.allSatisfy(listed.contains),
-                    "the failover of ledger \(ledger.id) names a node that was not one of its replicas")
+                    "the failover of task partition \(ledger.id) names a node that was not one of its replicas")
             }
         }
     }

@@ -137,7 +137,9 @@ final class PermitKeeper: @unchecked Sendable {
 
     /// The loop stood still: who knows what was decided meanwhile.
     func paused(for gap: Duration) {
-        node.logger.warning("the process was paused", metadata: ["for": "\(gap)"])
+        node.logger.warning(
+            "this node's process was paused; it starts no tasks until a majority of voters responds",
+            metadata: ["for": "\(gap)"])
         permit.paused()
         reconsider()
         ask()

@@ -106,7 +106,8 @@ extension ViewKeeper {
         newest.generation = generation
         let identity = NodeID(name: node.name, generation: generation)
         node.logger.warning(
-            "rejoining the cluster with a new generation number", metadata: ["generation": "\(generation)"])
+            "rejoining the cluster as a new instance (generation) of this node",
+            metadata: ["generation": "\(generation)"])
         node.identity = identity
         epoch += 1
         agreement = ViewAgreement(

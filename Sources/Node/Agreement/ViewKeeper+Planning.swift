@@ -230,7 +230,7 @@ extension ViewKeeper {
                     guard
                         let positions = node.value(
                             of: result, at: .question,
-                            "the next cluster configuration is planned without knowing how up to date this node's replicas are"
+                            "planning the next cluster configuration without knowing how up to date one node's replicas are"
                         )
                     else {
                         return

@@ -66,7 +66,10 @@ extension ViewKeeper {
             } else if view.number > change.view &+ 1, view.settings.applied.count == Limits.appliedChanges {
                 // It may have been made by a view that this node has missed, and be told of no more.
                 changes[id] = nil
-                change.completion(.unconfirmed("\(node.name) missed the cluster update that would confirm the change"))
+                change.completion(
+                    .unconfirmed(
+                        "\(node.name) missed the cluster update that would confirm the change; check the current settings"
+                    ))
             } else {
                 change.view = view.number
                 changes[id] = change

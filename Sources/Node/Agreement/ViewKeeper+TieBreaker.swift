@@ -48,7 +48,7 @@ extension ViewKeeper {
                 guard lastTaken != number else { break }
                 lastTaken = number
                 node.logger.warning(
-                    "the other node won the Redis tiebreaker; waiting for it",
+                    "the other node won the Redis tiebreaker; this node waits until it can reach that node again",
                     metadata: ["view": "\(number)", "node": "\(name)"])
             case .changed:
                 reconsider()

@@ -24,7 +24,9 @@ extension NodeService {
             throw .invalid("?after", "must be the \"after\" value from the last line of the previous page")
         }
         return try await inOneView { (view) async throws(BackupFailure) in
-            guard view.cluster == cursor.cluster else { throw .invalid("?after", "belongs to a different cluster") }
+            guard view.cluster == cursor.cluster else {
+                throw .invalid("?after", "belongs to a different cluster; restart the export from the first page")
+            }
             return try await page(after: cursor, in: view)
         }
     }

@@ -125,8 +125,11 @@ extension NodeContext {
     fileprivate func passOn(_ detour: Detour, _ reply: @escaping @Sendable (Frame?) -> Void) {
         guard isLinked(detour.target) else {
             return reply(
-                Objection("relay node \(name) is not connected to \(detour.target.name) either", isCarriedOut: false)
-                    .frame)
+                Objection(
+                    "relay node \(name) cannot forward the message, because it is not connected to \(detour.target.name)",
+                    isCarriedOut: false
+                )
+                .frame)
         }
         let patience = detour.patience ?? Limits.detourPatience + distances.allowance(to: detour.target.name)
         let limit = min(patience, Limits.longestDetour)

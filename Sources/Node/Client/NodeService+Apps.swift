@@ -44,7 +44,8 @@ extension NodeService {
         case nil: break
         case .tooOld(let name): return .tooOld(name)
         case .silent(let name):
-            return .unavailable("cannot check whether \(name) supports app declarations, because it is not responding")
+            return .unavailable(
+                "cannot check whether \(name) supports app declarations, because it is not responding; try again")
         }
         guard !isTrial else {
             do throws(SettingsRefusal) {

@@ -144,7 +144,7 @@ extension NodeService {
         let answers = await together(parts) { [self] part in
             let told = await node.call(
                 .finish, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1))
-            return node.value(of: told, at: .question, "the worker's results will be resent")
+            return node.value(of: told, at: .question, "the worker must resend its task results")
         }
         for (part, answer) in zip(parts, answers) {
             for (index, (place, report)) in part.reports.enumerated() {
@@ -241,7 +241,7 @@ extension NodeService {
             }
             let visit = WorkerVisit(worker: worker, silence: UInt32(clamping: silence.milliseconds), held: ours)
             let answer = await node.call(.visit, visit, at: owner, within: Limits.visitPatience)
-            guard let grant = node.value(of: answer, at: .question, "the worker must repeat its request") else {
+            guard let grant = node.value(of: answer, at: .question, "the worker must repeat its lease request") else {
                 return nil
             }
             stopped += grant.stopped

@@ -49,7 +49,7 @@ extension NodeService {
             }
             rest = rest.dropFirst(Limits.parentLookups)
         }
-        return parents.map { ($0, found[$0] ?? .unavailable("task \($0) was not looked up")) }
+        return parents.map { ($0, found[$0] ?? .unavailable("the lookup of task \($0) did not finish")) }
     }
 
     /// Empty: it does not answer.

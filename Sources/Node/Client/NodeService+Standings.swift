@@ -31,7 +31,10 @@ extension NodeService {
         for start in stride(from: 0, to: ids.count, by: Limits.standings) {
             let part = Array(ids[start...].prefix(Limits.standings))
             let answer = await node.call(.standings, part, at: owner, within: .seconds(2))
-            guard let told = node.value(of: answer, at: .question, "workflows are listed without their steps") else {
+            guard
+                let told = node.value(
+                    of: answer, at: .question, "the workflow list omits the step details of some workflows")
+            else {
                 break
             }
             standings += told

@@ -93,7 +93,9 @@ extension NodeService {
         // The one that had it has said that there is nothing left.
         case .success(nil) where isForgotten: return .expired
         case .success(nil): break
-        case .failure(let error): return .unavailable("the task may be in Redis, which is unavailable: \(error)")
+        case .failure(let error):
+            return .unavailable(
+                "cannot look up the task in Redis, which stores finished tasks and is unavailable: \(error)")
         }
         // Only who is up to date may say that there is no such task.
         if let reason = await actors.queue.ignorance { return .unavailable(reason) }

@@ -60,7 +60,8 @@ extension OwnedQueue {
             guard let end = token.expiresAt, now < end, end - now <= Limits.tokenWarning,
                 end - token.createdAt > Limits.tokenWarning
             else { return nil }
-            return "API token \(token.name) expires at \(end.rfc3339); give its clients a new token, then revoke it"
+            return
+                "API token \(token.name) expires at \(end.rfc3339); give its clients a new token, then revoke the old one"
         }
     }
 }

@@ -99,7 +99,7 @@ extension NodeService {
             let answer = await node.call(
                 .visit, question, at: owner, within: Limits.freshOfferTimeout + node.distances.allowance(to: owner))
             return node.value(
-                of: answer, at: .question, "the worker's lease request skips the tasks owned by \(owner)")?.offers?
+                of: answer, at: .question, "this lease request gives the worker no tasks from node \(owner)")?.offers?
                 .tasks.first
                 .map {
                     (owner: owner, offer: $0)
@@ -123,7 +123,7 @@ extension NodeService {
         let grants = await together(visits) { [self] portion, visit in
             let answer = await node.call(.visit, visit, at: portion.owner, within: Limits.visitPatience)
             let grant = node.value(
-                of: answer, at: .question, "the worker's lease request skips the tasks owned by \(portion.owner)")
+                of: answer, at: .question, "this lease request gives the worker no tasks from node \(portion.owner)")
             if portion.wanted > 0 { await actors.desk.visited(portion, for: interest, grant) }
             return grant
         }

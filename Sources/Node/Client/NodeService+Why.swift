@@ -120,7 +120,7 @@ extension NodeService {
         return book.ahead(of: task.id, from: owner)
     }
 
-    static let incompleteExplanation = "the explanation of a waiting task is incomplete"
+    static let incompleteExplanation = "the explanation of why a task is waiting omits some details"
 
     private func workerAvailability(for task: TaskSnapshot) async -> String {
         let (type, queue) = (task.spec.type, task.spec.queue)

@@ -199,7 +199,7 @@ extension NodeService {
                 throw HandlerError(type: "added_tasks_refused", message: WorkflowDraft.sizeRule, isRetryable: false)
             }
         }
-        throw Self.unavailable("too many concurrent additions to workflow \(workflow)")
+        throw Self.unavailable("too many other requests are adding tasks to workflow \(workflow)")
     }
 
     private func isMissing(_ task: ChildTask, _ known: [String: TaskID]) -> Bool {

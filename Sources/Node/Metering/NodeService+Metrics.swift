@@ -32,7 +32,7 @@ extension NodeService {
             },
             .gauge(
                 "apus_queues_without_metrics",
-                "Queues over the label limit, whose tasks are reported under the queue `other`.",
+                "Queues that share the metric label `other`, because the limit on queue labels was reached.",
                 figures.queuesTogether),
         ]
     }
@@ -108,7 +108,7 @@ extension NodeService {
                 by: "reason", node.meters.refusals.map { ($0.rawValue, Double($1)) }),
             .counter(
                 "apus_duplicates_discarded_total",
-                "Results and errors discarded because the task had already finished.",
+                "Duplicate attempt results and errors, discarded because the task had already finished.",
                 figures.counters.duplicatesDiscarded),
             .counter(
                 "apus_tasks_stolen_total", "Tasks that this node took from other nodes through work stealing.",

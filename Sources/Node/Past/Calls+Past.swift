@@ -45,7 +45,7 @@ extension Call {
     }
 }
 
-private let unread = "a history query omits one node"
+private let unread = "the response to a history query omits the data of one node"
 
 struct Hiding: Sendable {
     var runs: HiddenRuns

@@ -124,7 +124,7 @@ extension OwnedQueue {
         guard !reason.contains(Switchboard.membersOnly) else { return }
         if refusals.value(of: name, at: node.now) == nil {
             node.logger.error(
-                "a replica rejected replicated entries",
+                "a replica refused to store task changes from this node",
                 metadata: ["ledger": "\(ledger)", "replica": "\(name)", "reason": "\(reason)"])
         }
         refusals.set(name, to: (ledger, reason), at: node.now)
@@ -186,7 +186,7 @@ extension OwnedQueue {
         node.call(.holds, attempts, at: holder, within: .seconds(1)) { [self] result in
             guard
                 let answer = node.value(
-                    of: result, at: .question, "the check of the tasks running on \(holder.name) will be retried")
+                    of: result, at: .question, "this node will ask \(holder.name) again which tasks it is running")
             else {
                 return
             }

@@ -51,7 +51,8 @@ extension OwnedQueue {
     func tellCongested() {
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .disk,
-            "new tasks are rejected until it catches up, so use a faster disk or --sync interval")
+            "new tasks are rejected until the disk catches up; use a faster disk, or start the node with `--sync interval`"
+        )
     }
 
     /// Accepts a part of a large batch. The last one's commit is that of all: they are in one ledger, one after the other.

@@ -77,7 +77,8 @@ extension OwnedQueue {
             let ask = { @Sendable [self, claim] in
                 node.call(.claim, claim, at: home, within: Limits.creditWait * 2) { [self] result in
                     let loan = node.value(
-                        of: result, at: .question, "the limit check for queue \(queue) will be retried")
+                        of: result, at: .question,
+                        "the rate and concurrency limit check for queue \(queue) will be retried")
                     onLoop { $0.answered(loan, of: queue, number, sent) }
                 }
             }

@@ -38,8 +38,8 @@ extension OwnedQueue {
             return "the cluster will assign one shortly"
         }
         return
-            "the cluster is at its limit of \(view.ledgers.count) ledgers. The ledger of a removed node is kept while it holds dead "
-            + "letters or delayed tasks, so purge or cancel those you do not need, or restart a removed node with its data directory"
+            "the cluster is at its limit of \(view.ledgers.count) ledgers (task partitions). A removed node's ledger counts toward the limit while it holds dead "
+            + "letters or delayed tasks. To free a ledger, purge its dead letters and cancel its delayed tasks. Alternatively, restart a removed node with its data directory"
     }
 
     /// Why "there is no such task" would mean nothing if this node said it; nil: it would.

@@ -102,7 +102,10 @@ actor RegistryLink {
 
     private func askForCluster() {
         node.registry.clusterID { [node] result in
-            let cluster = node.value(of: result, at: .registry, "cluster discovery uses only the seeds") ?? nil
+            let cluster =
+                node.value(
+                    of: result, at: .registry,
+                    "this node looks for its cluster through the seed addresses only, without Redis") ?? nil
             node.colleagues.membership.onLoop { $0.registryNames(cluster) }
         }
     }

@@ -281,7 +281,7 @@ actor SlotPool {
         guard let run = runs[attempt] else { return }
         if run.beginning.giveBack() {
             node.logger.warning(
-                "no thread was available for a handler, because other handlers are not yielding",
+                "no thread was available for a handler, because other handlers are blocking all threads",
                 metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
             // Its slot stays taken until a thread finds that out.
             var effects: [LeaseEffect] = []
@@ -427,7 +427,7 @@ actor SlotPool {
         for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
             let ids = attempts.prefix(Limits.namedOutcomes).map { "\($0.id)" }.joined(separator: ", ")
             node.logger.warning(
-                "discarding attempt results that no owner accepted; the tasks run again if they still exist",
+                "discarding attempt results that could not be delivered to the nodes that own the tasks; the tasks run again if they still exist",
                 metadata: [
                     "count": "\(attempts.count)", "ledger": "\(ledger)", "tasks": "\(ids)",
                     "owner": "\(owner(of: ledger)?.rawValue ?? "none (the ledger no longer exists)")",

@@ -17,7 +17,7 @@ extension Replicas {
         for id in replicas.keys.sorted() where bequests[id] == nil && isStranded(id, view) {
             guard let tasks = replicas[id]?.copy.state.tasks, !tasks.isEmpty else { continue }
             node.logger.warning(
-                "importing tasks from a replica that the cluster had abandoned",
+                "recovering tasks from a local replica that the cluster no longer tracks",
                 metadata: ["ledger": "\(id)", "tasks": "\(tasks.count)"])
             bequests[id] = OrphanedCopy()
             // A step for each: there may be many.

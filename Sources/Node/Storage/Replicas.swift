@@ -99,7 +99,8 @@ final class Replicas: @unchecked Sendable {
         guard bequests[id] == nil, !awaitsView(id, from: term) else { return false }
         guard node.ledgers.isCongested else { return true }
         node.ignore(
-            "the disk of \(node.name) cannot keep up with writes", at: .replica, "other nodes will replicate elsewhere")
+            "the disk of \(node.name) cannot keep up with writes", at: .replica,
+            "other nodes will store their replicas on a different node")
         return false
     }
 

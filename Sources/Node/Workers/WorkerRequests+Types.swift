@@ -19,7 +19,7 @@ extension WorkerRequests {
         if !refused.isEmpty, refused != refusedTypes {
             refusedTypes = refused
             node.logger.warning(
-                "the limit on task types is reached; rejecting new types from workers",
+                "the maximum number of task types has been reached; rejecting new task types from workers",
                 metadata: [
                     "first": "\(refused[0])", "count": "\(refused.count)", "limit": "\(Limits.workerTypes)",
                     "advice": "delete unused task types (DELETE /api/task-types/NAME)",

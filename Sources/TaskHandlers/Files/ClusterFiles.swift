@@ -16,7 +16,9 @@ extension TaskAttempt {
     func reachedCluster() throws(HandlerError) -> any ClusterAccess {
         guard let cluster else {
             throw HandlerError(
-                type: "cluster_unavailable", message: "the cluster is not accessible from this attempt",
+                type: "cluster_unavailable",
+                message:
+                    "this attempt has no connection to the cluster, so it cannot access stored files or the results of its dependencies",
                 isRetryable: true)
         }
         return cluster

@@ -30,7 +30,10 @@ struct CallbackHandler: TaskHandler {
         guard let message = members["message"], let url = members["url"],
             // Dropped: the attempt fails with that.
             case .string(let text) = try JSONParser.parse(Array(url)), let address = try? WebAddress(text)
-        else { throw HandlerError.invalidPayload("the payload is not a webhook message with a URL") }
+        else {
+            throw HandlerError.invalidPayload(
+                "the payload of a webhook task must have a \"message\" and a valid \"url\"")
+        }
         let body = Array(message)
         let id = "\(attempt.id)"
         let seconds = RetryAfter.now.milliseconds / 1000

@@ -52,7 +52,10 @@ final class OutsideCluster: ClusterAccess {
         }
         guard let answer else {
             throw HandlerError(
-                type: "asked", message: "the attempt will restart once the cluster has responded", isRetryable: false)
+                type: "asked",
+                message:
+                    "the task's subprocess needs a response from the cluster; the attempt restarts when it arrives",
+                isRetryable: false)
         }
         var reader = ByteReader(answer)
         do { return try read(&reader) } catch { throw OutsideAnswer.nonsense }

@@ -130,7 +130,7 @@ extension ViewAgreement {
         guard let current = record.view else { return }
         do throws(ViewError) {
             guard view.isForced(after: current) else {
-                throw .illegalChange("a forced view must skip ahead in view numbers")
+                throw .illegalChange("a forced recovery must skip ahead in configuration version numbers")
             }
             try view.validate(after: current)
         } catch {

@@ -20,7 +20,7 @@ public struct Subscription: Hashable, Sendable {
     func validate() throws(ViewError) {
         guard NodeName.isValid(name) else { throw .malformed("invalid subscription name") }
         guard (1...Limits.subscribedTaskBytes).contains(task.count) else {
-            throw .malformed("subscription \(name) has an invalid task")
+            throw .malformed("subscription \(name) has a task definition that is empty or too large")
         }
     }
 }

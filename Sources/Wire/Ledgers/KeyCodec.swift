@@ -111,7 +111,7 @@ extension ByteReader {
     }
 
     mutating func shardMoves() throws(WireError) -> [ShardMove] {
-        try array(upTo: Limits.keyShards, "moves of key shards") { reader throws(WireError) in try reader.shardMove() }
+        try array(upTo: Limits.keyShards, "key shard moves") { reader throws(WireError) in try reader.shardMove() }
     }
 
     public mutating func keyedRequest() throws(WireError) -> KeyedRequest {

@@ -161,8 +161,8 @@ extension ByteReader {
         let retries = UInt16(try number(upTo: UInt64(Limits.retries), "retries"))
         guard let backoff = RetryPolicy.Backoff(rawValue: try uint8()) else { throw .invalid("backoff") }
         return RetryPolicy(
-            maxRetries: retries, backoff: backoff, base: try varint32("base of the backoff"),
-            maximum: try varint32("maximum of the backoff"),
+            maxRetries: retries, backoff: backoff, base: try varint32("backoff base delay"),
+            maximum: try varint32("maximum backoff delay"),
             jitter: UInt16(try number(upTo: Limits.thousandths, "jitter")))
     }
 
