@@ -43,7 +43,7 @@ public struct Handlers: Sendable {
             run: { task, context in
                 guard let parameters = task as? Parameters else {
                     throw PermanentError(
-                        "middleware passed a \(Swift.type(of: task)) to the handler of \(Parameters.self)")
+                        "middleware passed a \(Swift.type(of: task)) to a handler that expects \(Parameters.self)")
                 }
                 return try await run(parameters, context)
             }, isFinal: { Parameters.isFinal($0) }, hasTextDates: Parameters.hasTextDates, chunk: chunk)

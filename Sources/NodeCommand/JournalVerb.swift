@@ -120,7 +120,7 @@ struct JournalVerb: ParsableCommand {
                 isIntact ? "The journal's checksums are valid. Repair it only if \(name) still fails to start.\n" : ""
             return intact + """
                 The repair moves the journal to \(folder.path)/damaged-TIME without deleting anything. Afterward:
-                  - \(name) starts as if it had a new disk. It keeps its name and its vote, but has no tasks.
+                  - \(name) starts as if it had a new disk. It keeps its name and its quorum vote, but has no tasks.
                   - Its peers replicate tasks to it again automatically.
                   - Tasks without a replica on another node are lost, and `apus status` reports the loss. This happens if
                     they were submitted while there was only one node, or if the other replica's disk is also lost.

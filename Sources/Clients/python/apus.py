@@ -1907,7 +1907,7 @@ def run_blocking(coroutine: Async[A]) -> A:
         coroutine.send(None)
     except StopIteration as stop:
         return typing.cast(A, stop.value)
-    raise RuntimeError("a blocking call tried to wait for an event loop")
+    raise RuntimeError("internal error: a synchronous client call tried to wait for an event loop")
 
 
 # apus/transport/pool.py
@@ -2449,7 +2449,7 @@ class Codec(PlainCodec):
         if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
             return body | {"result": self.write(_WAIT_TYPE, body["result"], "result")}
         if path.endswith("/retry") and body:
-            raise ValueError("the codec needs the task's type to encode a new payload; use client.retry")
+            raise ValueError("the codec needs the task's type to encode a new payload; use client.retry() instead of a raw API request")
         if isinstance(body, (list, tuple)):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):
@@ -2802,7 +2802,7 @@ def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
         raise Failure(f"{problem}: {error}", type="step_storage_unavailable") from None
     except Refused as error:
         if error.status in (404, 410):
-            raise Failure(f"{problem}: their file has expired or is lost ({error}). Submit the task again", type="steps_lost",
+            raise Failure(f"{problem}: the file of step results has expired or is lost ({error}). Submit the task again", type="steps_lost",
                           retryable=False) from None
         hint = (
             ". Results beyond 3 KiB in total are stored in files: return less data, or give the worker a token that is not restricted to queues "
@@ -2872,7 +2872,7 @@ class Later(BaseException):
         to_json(self._wait, "apus.Later")
         # A node would reject these only after the function has ended, when the traceback is gone.
         if self._wait.get("seconds", 0) > MAX_WAIT_SECONDS or len(signals) + len(tasks) > MAX_AWAITED:
-            raise ValueError(f"an attempt can wait for at most a year, and for at most {MAX_AWAITED} signals and tasks")
+            raise ValueError(f"a wait is limited to a year, and to {MAX_AWAITED} signals and tasks in total")
         for name in signals:
             if not isinstance(name, str) or not 1 <= len(name.encode()) <= MAX_SIGNAL_NAME_BYTES or re.search(r"[\0-\x1f\x7f]", name):
                 raise ValueError(f"a signal name must have 1 to {MAX_SIGNAL_NAME_BYTES} bytes and no control characters, got {name!r:.80}")
@@ -3013,7 +3013,7 @@ class Context:
                 return []
             raise TypeError("wait needs a signal or a task. To wait for a time, call apus.sleep(name, seconds) or raise apus.Later(seconds)")
         if not self.id:
-            raise RuntimeError("cannot wait outside a task, or in a function that handles a chunk")
+            raise RuntimeError("cannot wait outside a task, or in a task function declared with `chunk`")
         outcomes = {_awaited_key(entry): entry for entry in self.awaited if entry.get("status")}
         signal_keys = [wait_key("signal", name) for name in signals]
         task_keys = [wait_key("task", id.lower()) for id in option_to_json(tasks)]
@@ -3064,7 +3064,7 @@ class Context:
         """
         self._state.reject_steps("apus.current.save")
         if self._state.sums:
-            raise RuntimeError("apus.resume uses the checkpoint: put the values to keep into a dict, as in apus.resume(rows, sums)")
+            raise RuntimeError("apus.resume uses the checkpoint, so save() is unavailable: put your state into a dict, as in apus.resume(rows, sums)")
         self._save(checkpoint)
         if self.id:
             # A copy, because a later wait may write it again.
@@ -3443,7 +3443,7 @@ class Definition:
         except Mismatch as error:
             raise TypeError(f"{error}") from None
         except RecursionError:
-            raise TypeError(f"{self.name}({name}): contains itself, or is nested too deeply: refer to related objects by id") from None
+            raise TypeError(f"{self.name}({name}): the argument contains itself, or is nested too deeply: refer to related objects by id") from None
 
     def _canonical_payload(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """The payload of a call with an idempotency key. It is the same whether a default argument is passed or omitted.
@@ -4123,10 +4123,10 @@ async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[
     batch: list[Call[R]] = []
     size = 0
     if not isinstance(calls, collections.abc.Iterable):
-        raise TypeError(f"submit_many takes a list of calls, such as [add.call(1), add.call(2)], got {calls!r:.80}")
+        raise TypeError(f"submit_many takes a list of objects that describe task calls, such as [add.call(1), add.call(2)], got {calls!r:.80}")
     for call in calls:
         if not isinstance(call, Call):
-            raise TypeError(f"submit_many takes calls, such as add.call(1), got {call!r:.80}")
+            raise TypeError(f"submit_many takes objects that describe task calls, such as add.call(1), got {call!r:.80}")
         size += call.size
         if len(batch) == _BATCH_TASKS or batch and size > MAX_BATCH_BYTES:
             handles += await _submit_batch(client, batch, total)
@@ -4414,7 +4414,7 @@ def _element_type(kind: typing.Any, path: str) -> typing.Any:
     if kind is typing.Any:
         return kind
     if typing.get_origin(kind) not in (list, collections.abc.Sequence):
-        raise TypeError(f"{path}: must be a list, because the function gets a chunk of tasks")
+        raise TypeError(f"{path}: must be a list, because a function with `chunk` receives several tasks at once")
     element = typing.get_args(kind)[0]
     if typing.get_origin(element) not in (typing.Union, types.UnionType):
         return element
@@ -6724,7 +6724,7 @@ def warn_of_undeclared_schedules(nodes: collections.abc.Sequence[str], task_type
         with contextlib.suppress(Refused, Unavailable, LookupError, TypeError):
             schedules = Client(*nodes, timeout=5, token=token).call("GET", "/api/schedules")["schedules"]
             if missing := sorted(set(task_types) - {schedule["task"]["task_type"] for schedule in schedules}):
-                log.warning("the schedule of %s is not declared, so it will not fire: run `python -m apus declare`", ", ".join(missing))
+                log.warning("the schedule of %s is not declared to the cluster and will not fire: run `python -m apus declare`", ", ".join(missing))
 
     if task_types:
         threading.Thread(target=check, name="apus-schedules", daemon=True).start()
@@ -7324,7 +7324,7 @@ class Workflow:
         if isinstance(task, dict):
             return task
         if isinstance(task, Call) and task.promised:
-            raise TypeError(f"{task.definition.name}: cannot take steps as arguments here: read apus.current.results() instead")
+            raise TypeError(f"{task.definition.name}: cannot take steps as arguments here: call apus.current.results() in the task instead")
         if isinstance(task, (Call, Workflow, str)) or not hasattr(task, "call"):
             return self._task(task)
         call = task.call(_Signal("")) if task.definition.parameters and not task.definition.has_payload else task.call()
@@ -7354,10 +7354,10 @@ class Workflow:
         if known := next((name for name, members in self._awaited_groups.items() if members == steps), None):
             return known
         if not steps or not all(isinstance(step, Step) for step in steps) or any(a._number >= b._number for a, b in zip(steps, steps[1:])):
-            raise ValueError(f"{ref}: waits for a group, which must be a list of steps in the order in which they were added")
+            raise ValueError(f"{ref}: a group to wait for must be a non-empty list of steps, in the order in which they were added")
         name: str = steps[0]._body.get("group", ref)
         if ineligible := next((step for step in steps if not step._may_be_grouped and step._body.get("group") != name), None):
-            raise ValueError(f"{ref}: {ineligible.ref} cannot join its group: it has `undo`, is in another group, or waits for a group")
+            raise ValueError(f"{ref}: {ineligible.ref} cannot join the awaited group, as it has `undo`, is in another group, or waits for one")
         if name in self._awaited_groups:
             raise ValueError(f"{ref}: waits for some steps of the group {name!r}, but must wait for all of them")
         for step in steps:
@@ -7525,7 +7525,7 @@ async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> No
                 raise TypeError(f"step {ref} has task type {task_type!r}, but the new payload is a call to {payload.definition.name}")
             task_type, payload = payload.definition.name, payload.body["payload"]
         if task_type is None and type(current_codec()) is not PlainCodec:
-            raise ValueError(f"the codec needs the type of step {ref!r}, which the workflow does not list: pass a call, or retry the step by its id")
+            raise ValueError(f"the codec needs the task type of step {ref!r}, which is unknown: pass a .call() object, or retry the step by its ID")
         return {"payload": current_codec().write(task_type or "", payload, "payload")}
 
     if task["workflow"] != task["id"]:
@@ -7591,7 +7591,7 @@ def resubmit_items(context: Context, items: list[typing.Any]) -> None:
         return
     client = context._client
     if len(received) == 1 or not client:
-        raise Failure("the function passed the task's item to again(), so the attempt failed", type="item_failed")
+        raise Failure("the attempt failed because the function called again() to retry the task's item", type="item_failed")
     task = client.task(context.id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
     for position in positions:

@@ -9,7 +9,7 @@ struct TaskOptions: ParsableArguments {
     var queue: String?
 
     @Option(
-        help: "From 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: 5)",
+        help: "The priority, from 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: 5)",
         transform: OptionValue.priority)
     var priority: JSONValue?
 

@@ -220,7 +220,7 @@ struct TopScreen {
             "I           Reverse the sort order",
             "/           Filter rows by text; Esc clears the filter",
             "Space       Mark or unmark a row",
-            "F           Keep sorting while a row is selected, and follow that row",
+            "F           Follow the selected row as the table is re-sorted",
             "p           Freeze or unfreeze the display",
         ]
             + (mayWrite
@@ -230,10 +230,10 @@ struct TopScreen {
                     "c           Cancel the selected or marked tasks",
                 ] : ["", "Start with --write to pause queues and to retry or cancel tasks."])
             + [
-                "", "P95 WAIT    p95 of the time that tasks waited to start, in the last minute",
-                "P95 RUN     p95 of the run time of attempts, in the last minute",
+                "", "P95 WAIT    p95 wait time before a task started, over the last minute",
+                "P95 RUN     p95 run time per attempt, over the last minute",
                 "MAX WAIT    How long the oldest ready task has been waiting",
-                "SLOT TIME   The type's share of the time that slots were busy",
+                "SLOT TIME   This task type's share of the total run time of all tasks",
                 "IN/S OUT/S  Tasks arriving and finishing per second",
             ]
     }

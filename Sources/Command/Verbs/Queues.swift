@@ -117,7 +117,7 @@ extension Queues {
             }
             lines += wrapped(
                 "Waiting tasks gain one priority level every \(durationText(seconds: queues.agingSeconds)). After "
-                    + "\(durationText(seconds: queues.overtakenSeconds)), no new task can overtake them.",
+                    + "\(durationText(seconds: queues.overtakenSeconds)), they run before any newly submitted task.",
                 width: terminal.columns)
             return lines + incompleteNote(missing)
         }

@@ -119,10 +119,10 @@ extension Schedule {
         @Option(help: .duration("Delay each run by a random time up to this duration."), transform: OptionValue.seconds)
         var jitter: Double?
 
-        @Option(help: "What to do if the previous task is unfinished: skip, queue or replace. (default: skip)")
+        @Option(help: "What to do if the previous run is unfinished: skip, queue or replace. (default: skip)")
         var overlap: String?
 
-        @Option(help: "How many runs to make up after the cluster was down: none, one or all. (default: none)")
+        @Option(help: "How many missed runs to start after the cluster was down: none, one or all. (default: none)")
         var catchUp: String?
 
         @Flag(help: "Keep the schedule paused until `apus schedules resume`.")

@@ -21,7 +21,7 @@ struct Publish: AsyncParsableCommand {
 
     @Option(
         help:
-            "From 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: each subscription's priority)",
+            "The priority, from 1 (lowest) to 10 (highest), or low, normal, high or critical. (default: each subscription's priority)",
         transform: OptionValue.priority)
     var priority: JSONValue?
 
@@ -118,7 +118,9 @@ extension Subscriptions {
 
         @OptionGroup(title: "Task options") var options: TaskOptions
 
-        @Option(help: .duration("Start each task this long after its message."), transform: OptionValue.seconds)
+        @Option(
+            help: .duration("Start each task this long after its message is published."), transform: OptionValue.seconds
+        )
         var delay: Double?
 
         @OptionGroup var change: ChangeOptions

@@ -278,13 +278,13 @@ struct TaskFlags: ParsableArguments {
 struct MonitoringFlags: ParsableArguments {
     @Option(
         help: ArgumentHelp(
-            "trace, debug, info, notice, warning, error or critical. (default: info)", valueName: "level"))
+            "Log level: trace, debug, info, notice, warning, error or critical. (default: info)", valueName: "level"))
     var logLevel: String?
 
     @Option(
         help: ArgumentHelp(
             """
-            text, json or auto. `auto` writes JSON to pipes and sockets, and text to terminals, files and the \
+            Format: text, json or auto. `auto` writes JSON to pipes and sockets, and text to terminals, files and the \
             systemd journal. (default: auto)
             """, valueName: "format"))
     var logFormat: String?

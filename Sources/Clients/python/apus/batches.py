@@ -30,10 +30,10 @@ async def submit_in_batches(client: Operations, calls: collections.abc.Iterable[
     batch: list[Call[R]] = []
     size = 0
     if not isinstance(calls, collections.abc.Iterable):
-        raise TypeError(f"submit_many takes a list of calls, such as [add.call(1), add.call(2)], got {calls!r:.80}")
+        raise TypeError(f"submit_many takes a list of objects that describe task calls, such as [add.call(1), add.call(2)], got {calls!r:.80}")
     for call in calls:
         if not isinstance(call, Call):
-            raise TypeError(f"submit_many takes calls, such as add.call(1), got {call!r:.80}")
+            raise TypeError(f"submit_many takes objects that describe task calls, such as add.call(1), got {call!r:.80}")
         size += call.size
         if len(batch) == _BATCH_TASKS or batch and size > MAX_BATCH_BYTES:
             handles += await _submit_batch(client, batch, total)

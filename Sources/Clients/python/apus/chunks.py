@@ -75,7 +75,7 @@ def _element_type(kind: typing.Any, path: str) -> typing.Any:
     if kind is typing.Any:
         return kind
     if typing.get_origin(kind) not in (list, collections.abc.Sequence):
-        raise TypeError(f"{path}: must be a list, because the function gets a chunk of tasks")
+        raise TypeError(f"{path}: must be a list, because a function with `chunk` receives several tasks at once")
     element = typing.get_args(kind)[0]
     if typing.get_origin(element) not in (typing.Union, types.UnionType):
         return element

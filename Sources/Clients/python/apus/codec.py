@@ -135,7 +135,7 @@ class Codec(PlainCodec):
         if path.endswith("/complete") and isinstance(body, dict) and "result" in body:
             return body | {"result": self.write(_WAIT_TYPE, body["result"], "result")}
         if path.endswith("/retry") and body:
-            raise ValueError("the codec needs the task's type to encode a new payload; use client.retry")
+            raise ValueError("the codec needs the task's type to encode a new payload; use client.retry() instead of a raw API request")
         if isinstance(body, (list, tuple)):
             return [self.write_tasks(task) for task in body]
         if not isinstance(body, dict):

@@ -53,7 +53,7 @@ class Later(BaseException):
         to_json(self._wait, "apus.Later")
         # A node would reject these only after the function has ended, when the traceback is gone.
         if self._wait.get("seconds", 0) > MAX_WAIT_SECONDS or len(signals) + len(tasks) > MAX_AWAITED:
-            raise ValueError(f"an attempt can wait for at most a year, and for at most {MAX_AWAITED} signals and tasks")
+            raise ValueError(f"a wait is limited to a year, and to {MAX_AWAITED} signals and tasks in total")
         for name in signals:
             if not isinstance(name, str) or not 1 <= len(name.encode()) <= MAX_SIGNAL_NAME_BYTES or re.search(r"[\0-\x1f\x7f]", name):
                 raise ValueError(f"a signal name must have 1 to {MAX_SIGNAL_NAME_BYTES} bytes and no control characters, got {name!r:.80}")
@@ -195,7 +195,7 @@ class Context:
                 return []
             raise TypeError("wait needs a signal or a task. To wait for a time, call apus.sleep(name, seconds) or raise apus.Later(seconds)")
         if not self.id:
-            raise RuntimeError("cannot wait outside a task, or in a function that handles a chunk")
+            raise RuntimeError("cannot wait outside a task, or in a task function declared with `chunk`")
         outcomes = {_awaited_key(entry): entry for entry in self.awaited if entry.get("status")}
         signal_keys = [wait_key("signal", name) for name in signals]
         task_keys = [wait_key("task", id.lower()) for id in option_to_json(tasks)]
@@ -247,7 +247,7 @@ class Context:
         """
         self._state.reject_steps("apus.current.save")
         if self._state.sums:
-            raise RuntimeError("apus.resume uses the checkpoint: put the values to keep into a dict, as in apus.resume(rows, sums)")
+            raise RuntimeError("apus.resume uses the checkpoint, so save() is unavailable: put your state into a dict, as in apus.resume(rows, sums)")
         self._save(checkpoint)
         if self.id:
             # A copy, because a later wait may write it again.

@@ -187,7 +187,7 @@ class Definition:
         except Mismatch as error:
             raise TypeError(f"{error}") from None
         except RecursionError:
-            raise TypeError(f"{self.name}({name}): contains itself, or is nested too deeply: refer to related objects by id") from None
+            raise TypeError(f"{self.name}({name}): the argument contains itself, or is nested too deeply: refer to related objects by id") from None
 
     def _canonical_payload(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """The payload of a call with an idempotency key. It is the same whether a default argument is passed or omitted.

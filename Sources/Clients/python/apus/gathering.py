@@ -40,7 +40,7 @@ def resubmit_items(context: Context, items: list[typing.Any]) -> None:
         return
     client = context._client
     if len(received) == 1 or not client:
-        raise Failure("the function passed the task's item to again(), so the attempt failed", type="item_failed")
+        raise Failure("the attempt failed because the function called again() to retry the task's item", type="item_failed")
     task = client.task(context.id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
     for position in positions:

@@ -167,7 +167,7 @@ def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
         raise Failure(f"{problem}: {error}", type="step_storage_unavailable") from None
     except Refused as error:
         if error.status in (404, 410):
-            raise Failure(f"{problem}: their file has expired or is lost ({error}). Submit the task again", type="steps_lost",
+            raise Failure(f"{problem}: the file of step results has expired or is lost ({error}). Submit the task again", type="steps_lost",
                           retryable=False) from None
         hint = (
             ". Results beyond 3 KiB in total are stored in files: return less data, or give the worker a token that is not restricted to queues "

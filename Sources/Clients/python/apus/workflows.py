@@ -216,7 +216,7 @@ class Workflow:
         if isinstance(task, dict):
             return task
         if isinstance(task, Call) and task.promised:
-            raise TypeError(f"{task.definition.name}: cannot take steps as arguments here: read apus.current.results() instead")
+            raise TypeError(f"{task.definition.name}: cannot take steps as arguments here: call apus.current.results() in the task instead")
         if isinstance(task, (Call, Workflow, str)) or not hasattr(task, "call"):
             return self._task(task)
         call = task.call(_Signal("")) if task.definition.parameters and not task.definition.has_payload else task.call()
@@ -246,10 +246,10 @@ class Workflow:
         if known := next((name for name, members in self._awaited_groups.items() if members == steps), None):
             return known
         if not steps or not all(isinstance(step, Step) for step in steps) or any(a._number >= b._number for a, b in zip(steps, steps[1:])):
-            raise ValueError(f"{ref}: waits for a group, which must be a list of steps in the order in which they were added")
+            raise ValueError(f"{ref}: a group to wait for must be a non-empty list of steps, in the order in which they were added")
         name: str = steps[0]._body.get("group", ref)
         if ineligible := next((step for step in steps if not step._may_be_grouped and step._body.get("group") != name), None):
-            raise ValueError(f"{ref}: {ineligible.ref} cannot join its group: it has `undo`, is in another group, or waits for a group")
+            raise ValueError(f"{ref}: {ineligible.ref} cannot join the awaited group, as it has `undo`, is in another group, or waits for one")
         if name in self._awaited_groups:
             raise ValueError(f"{ref}: waits for some steps of the group {name!r}, but must wait for all of them")
         for step in steps:
@@ -417,7 +417,7 @@ async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> No
                 raise TypeError(f"step {ref} has task type {task_type!r}, but the new payload is a call to {payload.definition.name}")
             task_type, payload = payload.definition.name, payload.body["payload"]
         if task_type is None and type(current_codec()) is not PlainCodec:
-            raise ValueError(f"the codec needs the type of step {ref!r}, which the workflow does not list: pass a call, or retry the step by its id")
+            raise ValueError(f"the codec needs the task type of step {ref!r}, which is unknown: pass a .call() object, or retry the step by its ID")
         return {"payload": current_codec().write(task_type or "", payload, "payload")}
 
     if task["workflow"] != task["id"]:

@@ -24,7 +24,7 @@ struct Restore<LineDecoder: BackupDecoder>: AsyncParsableCommand {
     @Flag(help: "Keep the cluster's current settings instead of overwriting them with those in the backup.")
     var keepSettings = false
 
-    @Flag(help: "Also import tasks that this cluster has already finished and evicted. They may run again.")
+    @Flag(help: "Also import tasks that this cluster has finished and no longer stores. They may run again.")
     var foreign = false
 
     @Flag(help: "Verify the file and print a summary of its contents, without connecting to a cluster.")

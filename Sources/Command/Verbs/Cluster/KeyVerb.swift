@@ -59,7 +59,7 @@ struct KeyVerb: AsyncParsableCommand {
 
     struct Require: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            abstract: "Reject nodes without the cluster key.", discussion: "Fails if a current member lacks the key.")
+            abstract: "Reject nodes without the cluster key.", discussion: "Fails if any node lacks the key.")
 
         @OptionGroup var options: ChangeOptions
 

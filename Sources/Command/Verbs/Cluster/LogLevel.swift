@@ -11,7 +11,7 @@ struct LogLevel: AsyncParsableCommand {
     @Argument(help: "Node name. In the local cluster, 2 is short for node-2.")
     var name: String
 
-    @Argument(help: "trace, debug, info, notice, warning, error or critical.")
+    @Argument(help: "The log level: trace, debug, info, notice, warning, error or critical.")
     var level: String
 
     @Option(

@@ -84,7 +84,7 @@ struct RecoveryText {
         missing + [""] + cost("Would keep", "Would abandon") + [
             "",
             "Wait for the missing nodes if you can. If they return with their data, the cluster recovers by itself and",
-            "loses nothing. If they return after a forced recovery, the abandoned tasks that they hold are imported.",
+            "loses nothing. If they return after a forced recovery, the cluster imports their abandoned tasks.",
             "To continue without them, run `\(calledAs) recover\(report.isNeeded ? "" : " --give-up") --yes`.",
         ]
     }

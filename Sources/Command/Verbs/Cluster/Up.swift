@@ -24,7 +24,9 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             valueName: "port"))
     var ports: String?
 
-    @Option(help: ArgumentHelp("Tasks that each node runs concurrently. (default: 2 per CPU core)", valueName: "n"))
+    @Option(
+        help: ArgumentHelp(
+            "Number of tasks that each node runs concurrently. (default: 2 per CPU core)", valueName: "n"))
     var slots: String?
 
     @Option(
@@ -34,7 +36,8 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
     var sync: String?
 
     @Option(
-        help: ArgumentHelp("Nodes that store each task, from 1 to 5. New clusters only. (default: 2)", valueName: "n"))
+        help: ArgumentHelp(
+            "Number of nodes that store each task, from 1 to 5. New clusters only. (default: 2)", valueName: "n"))
     var replicas: String?
 
     @Option(
@@ -50,7 +53,8 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
 
     @Option(
         help: ArgumentHelp(
-            "What to do when the quorum is lost: survive or stop. (default: survive)", valueName: "policy"))
+            "What to do when the quorum is lost: survive (continue without nodes that have exited) or stop. (default: survive)",
+            valueName: "policy"))
     var onPartition: String?
 
     @Option(
@@ -153,7 +157,7 @@ struct Up<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         }
         if isPrivate, state.isPrivate != true {
             guard state.nodes.isEmpty, state.redis == nil else {
-                throw existingCluster("cannot make an existing cluster private")
+                throw existingCluster("cannot add --private to an existing cluster")
             }
             try home.makePrivate()
             state.isPrivate = true

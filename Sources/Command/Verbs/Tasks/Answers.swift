@@ -7,7 +7,7 @@ struct SignalVerb: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "signal", abstract: "Send a signal to the tasks that wait for it.",
         discussion: """
-            The signal is kept for a week, so it also reaches tasks that start waiting later. Only the first value counts: the \
+            The signal is kept for a week, so it also reaches tasks that start waiting later. It can be sent only once: the \
             exit code is 1 if the signal was already sent.
             """)
 

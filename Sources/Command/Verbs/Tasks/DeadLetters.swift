@@ -252,10 +252,12 @@ extension DeadLetters {
                 as: DeadLetterChangeDocument.self)
             var lines = ["\(action == "retry" ? "Retried" : "Purged") \(counted(change.count, "dead letter"))."]
             if let id, change.count + change.left + (change.rejected ?? 0) == 0, change.missing.isEmpty {
-                lines.append("No dead letter matches \(id), as an error group or as a short ID.")
+                lines.append("No dead letter matches \(id), either as an error group or as a short task ID.")
             }
             if change.left > 0 {
-                lines.append("Skipped \(change.left) because the cluster is full or busy. Run the command again later.")
+                lines.append(
+                    "Skipped \(change.left) of the dead letters because the cluster is full or busy. Run the command again later."
+                )
             }
             if let rejected = change.rejected, rejected > 0 {
                 lines.append(

@@ -61,7 +61,9 @@ extension DeadLetters {
             if groups.count > table.rows.count {
                 lines.append("More groups match. Raise --limit or narrow the filter.")
             }
-            if errors.unseen > 0 { lines.append("Not included in any group: \(counted(errors.unseen, "task")).") }
+            if errors.unseen > 0 {
+                lines.append("Not counted in the error groups above: \(counted(errors.unseen, "task")).")
+            }
             return lines
                 + wrapped(
                     "To retry a group's dead letters, run `\(calledAs) dlq retry GROUP`.", width: terminal.columns)

@@ -65,13 +65,13 @@ struct DeduplicationOptions: ParsableArguments {
 
     @Option(
         help: ArgumentHelp(
-            "How to merge: keep the first payload, replace it, or append the new one to an array. (default: keep)",
+            "How to merge duplicates: keep the first payload, replace it, or append the new one to an array. (default: keep)",
             valueName: "keep|replace|append"))
     var onRepeat: String?
 
     @Option(
         help: ArgumentHelp(
-            "With keep: merge submissions until the task starts, until it finishes, or for a duration. (default: start)",
+            "With --on-repeat keep: merge submissions until the task starts, until it finishes, or for a duration. (default: start)",
             valueName: "start|end|duration"),
         transform: { (text: String) throws -> JSONValue in
             text == "start" || text == "end" ? .string(text) : .number(try OptionValue.seconds(text))
@@ -79,15 +79,17 @@ struct DeduplicationOptions: ParsableArguments {
     var uniqueUntil: JSONValue?
 
     @Option(
-        help: .duration("With replace: the longest time that new submissions can postpone the task."),
+        help: .duration("With --on-repeat replace: the longest time that new submissions can postpone the task."),
         transform: OptionValue.seconds)
     var uniqueAtMost: Double?
 
-    @Option(help: ArgumentHelp("With append: start the task once it has this many payloads.", valueName: "count"))
+    @Option(
+        help: ArgumentHelp(
+            "With --on-repeat append: start the task once it has this many payloads.", valueName: "count"))
     var uniqueSize: Int?
 
     @Option(
-        help: .duration("With append: collect payloads in fixed time windows of this length."),
+        help: .duration("With --on-repeat append: collect payloads in fixed time windows of this length."),
         transform: OptionValue.seconds)
     var uniqueAlign: Double?
 

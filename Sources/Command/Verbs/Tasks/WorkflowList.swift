@@ -26,7 +26,7 @@ struct WorkflowList: AsyncParsableCommand {
 
     @Flag(
         inversion: .prefixedNo,
-        help: "List only the workflows that deliver published messages, or leave them out. (default: list all)")
+        help: "List only, or exclude, the workflows created by publishing to a topic. (default: list all)")
     var messages: Bool?
 
     @Option(help: "The maximum number of workflows to list, up to \(Limits.pageTasks).")

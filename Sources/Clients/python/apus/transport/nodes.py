@@ -183,4 +183,4 @@ def run_blocking(coroutine: Async[A]) -> A:
         coroutine.send(None)
     except StopIteration as stop:
         return typing.cast(A, stop.value)
-    raise RuntimeError("a blocking call tried to wait for an event loop")
+    raise RuntimeError("internal error: a synchronous client call tried to wait for an event loop")

@@ -44,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
     from apus.worker import supervisor
 
     if not options.modules:
-        return _usage_error("no module was given; put one such as shop.tasks before the options, because some options take several values")
+        return _usage_error("no module was given; name the module that defines your tasks, such as shop.tasks, before the options")
     nodes = options.node or [url for url in re.split(r"[\s,]+", os.environ.get("APUS_URL", "")) if url]
     if not nodes:
         return _usage_error("no node URL is configured; pass --node http://127.0.0.1:8000, or set APUS_URL")

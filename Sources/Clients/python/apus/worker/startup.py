@@ -29,7 +29,7 @@ def warn_of_undeclared_schedules(nodes: collections.abc.Sequence[str], task_type
         with contextlib.suppress(Refused, Unavailable, LookupError, TypeError):
             schedules = Client(*nodes, timeout=5, token=token).call("GET", "/api/schedules")["schedules"]
             if missing := sorted(set(task_types) - {schedule["task"]["task_type"] for schedule in schedules}):
-                log.warning("the schedule of %s is not declared, so it will not fire: run `python -m apus declare`", ", ".join(missing))
+                log.warning("the schedule of %s is not declared to the cluster and will not fire: run `python -m apus declare`", ", ".join(missing))
 
     if task_types:
         threading.Thread(target=check, name="apus-schedules", daemon=True).start()

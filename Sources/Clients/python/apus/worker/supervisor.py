@@ -111,7 +111,7 @@ class Supervisor:
         elif process is self.table.template:
             self.table.template = None
             if not process.is_retiring:
-                log.error("the process that workers are forked from died, so each new process imports the modules itself: %s", reason)
+                log.error("the process that workers are forked from died, so each new worker process imports the task modules itself: %s", reason)
 
     def _handle_import_failure(self, reason: str) -> None:
         if self.sessions and self.watcher:
