@@ -59,7 +59,7 @@ final class IgnoredErrors: Sendable {
         }
         guard let unlogged else { return }
         logger.warning(
-            "continuing after an error",
+            "non-fatal error",
             metadata: [
                 "place": "\(place.rawValue)", "reason": "\(reason)", "effect": "\(effect)", "unlogged": "\(unlogged)",
             ])

@@ -45,11 +45,11 @@ import Testing
     @Test func textSaysWhatHasHappenedBeforeTheDetails() throws {
         var logger = try logger(SharedLogLevel(.info), .text)
         logger[metadataKey: "at"] = "x"
-        logger.warning("link down", metadata: ["peer": "node-2"])
+        logger.warning("link down", metadata: ["peer": "node-2", "reason": "timed out"])
         let line = try #require(sink.lines.first)
         // A terminal may show it in colours.
         let plain = line.replacing(/\u{1B}\[\d*m/, with: "")
-        #expect(plain.hasSuffix(" warning  node-1: link down  peer=node-2 at=x\n"), "\(line)")
+        #expect(plain.hasSuffix(" warning  node-1: link down  peer=node-2 reason=\"timed out\" at=x\n"), "\(line)")
     }
 
     /// Of all that a log may be given: controls, quotes, emoji, lines, and far too much of it.

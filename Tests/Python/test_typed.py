@@ -231,7 +231,7 @@ def test_each_form_of_the_decorator() -> None:
         (lambda: resize.with_options(prioriti=1), "unknown option 'prioriti', did you mean 'priority'?"),
         (lambda: worker.task(timout=1)(passed), "unknown option 'timout', did you mean 'timeout'?"),
         (lambda: worker.task(lambda: 1), "has no name: set the task type"), (lambda: worker.task(7), "must be a string"),
-        (lambda: worker.task(schedule=apus.every(60))(passed_as_json), "passed_as_json(kind): needs a default"),
+        (lambda: worker.task(schedule=apus.every(60))(passed_as_json), "passed_as_json(kind): this parameter needs a default"),
     ]:
         with pytest.raises(TypeError) as raised:
             wrong()

@@ -77,7 +77,7 @@ struct LocalRedis {
         }
         guard answers, process.isAlive else {
             process.signal(SIGKILL)
-            throw CommandFailure("Redis failed to start on port \(port):\n" + lastLines(of: log, 10))
+            throw CommandFailure("Redis failed to start on port \(port); its log ends with:\n" + lastLines(of: log, 10))
         }
         if !isFollowing { _ = askRedis(port, "CONFIG SET appendonly yes") }
         return process

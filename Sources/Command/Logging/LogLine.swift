@@ -18,7 +18,7 @@ struct LogLine {
     }
 
     private static func ordered(_ fields: [(key: String, value: String)]) -> [(key: String, value: String)] {
-        let known = JSONLogLine.known
+        let known = JSONLogLine.known + ["reason", "effect"]
         return fields.sorted { (known.firstIndex(of: $0.0) ?? .max, $0.0) < (known.firstIndex(of: $1.0) ?? .max, $1.0) }
     }
 
@@ -45,10 +45,16 @@ struct LogLine {
     /// One line, unless the message or a value has several. Control characters are escaped.
     func text(terminal: Terminal) -> String {
         let name = level.padding(toLength: 8, withPad: " ", startingAt: 0)
-        let fields = rest.map { " " + terminal.paint("\($0.key)=", .grey) + $0.value }.joined()
+        let fields = rest.map { " " + terminal.paint("\($0.key)=", .grey) + Self.quotedIfNeeded($0.value) }.joined()
         let source = node.isEmpty ? "" : node + ": "
         let line = "\(LocalTime.text(time)) \(terminal.paint(name, colour)) \(source)\(message)"
         return rendered(line + (fields.isEmpty ? "" : " " + fields), lineEnd: "\n    ")
+    }
+
+    /// Quotes a value with spaces, so that it does not run into the next key. Lists and multi-line text are clear without.
+    private static func quotedIfNeeded(_ value: String) -> String {
+        guard value.contains(" "), !value.contains("\n"), !value.hasPrefix("[") else { return value }
+        return "\"" + value.replacing("\"", with: "\\\"") + "\""
     }
 
     private var colour: Terminal.Colour? {

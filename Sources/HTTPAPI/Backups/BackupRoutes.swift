@@ -144,7 +144,8 @@ extension Schemas {
             ),
             "failed": described(
                 count, "Unfinished tasks that were imported as failed because they must not run again."),
-            "paused": described(array(string), "The queues that were paused because `paused` was set."),
+            "paused": described(
+                array(string), "The queues that this import paused, because the request had the parameter `paused`."),
             "changed": described(array(string), "The kind and name of each changed setting."),
             "still_paused": described(
                 array(string), "Queues that remain paused even though the backup does not pause them."),

@@ -31,7 +31,7 @@ extension Route {
                     .init(
                         status: 200,
                         description:
-                            "The new settings apply on every node. This normally takes milliseconds, or up to 16 seconds if a node is unreachable.",
+                            "The new settings are in effect on every node. The response normally arrives within milliseconds, or within 16 seconds if a node is unreachable.",
                         schema: "QueueSettings")
                 ],
                 problems: [

@@ -30,7 +30,7 @@ struct DataPipeline {
         case .csv(let format, let content):
             return try CSVTable(
                 try self.content(content), format, typing: query.typing, footerRows: query.footerRows,
-                wanted: query.wanted, at: "the CSV", flag)
+                wanted: query.wanted, at: "CSV input", flag)
         case .json(let content, let encoding, let recordPath):
             var input = try TextInput(try self.content(content), encoding, at: "the JSON input")
             let documents = try JSONParser.documents(try input.rest(upTo: HandlerLimits.inputFileBytes))
