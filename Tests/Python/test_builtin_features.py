@@ -109,7 +109,7 @@ def test_handlers_read_and_store_files_of_the_cluster(node, tmp_path):
         task = ran(node, task_type, payload)
         assert (task["status"], task["attempt"]) == ("failed", 1) and words in task["error"]["message"], task
     assert f"file {no_file} not found" in verb(node, "download", no_file, "-", code=1)
-    assert "12000001 bytes" in verb(node, "upload", "-", given=bytes(12_000_001), code=1)
+    assert "too large; the limit is 12000000 bytes" in verb(node, "upload", "-", given=bytes(12_000_001), code=1)
 
 
 def test_verbs_answer_tasks_that_wait(node):

@@ -264,7 +264,7 @@ def test_a_mended_step_keeps_its_steps_as_arguments(cluster, policy, status, exp
     ship = order.add(flow_ship.call(paid, [box], "nowhere"), ref="ship")
     handle = order.submit()
     assert handle.wait() == status
-    with pytest.raises(TypeError, match="of the type 'flow_ship'"):
+    with pytest.raises(TypeError, match="has task type 'flow_ship'"):
         cluster.client.retry(handle, ship=flow_pack.call(1))
     handle.retry({ship: flow_ship.call(paid, [box], "Bern")})
     assert handle.wait() == "completed" and handle[ship].result() == ["5", [1], "Bern"] and calls == expected

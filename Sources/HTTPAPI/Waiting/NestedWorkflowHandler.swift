@@ -140,8 +140,8 @@ public final class NestedWorkflowHandler: TaskHandler {
     }
 
     private static func failure(_ status: Int, _ body: [UInt8]) -> HandlerError {
-        // Dropped: what is no problem's document has no detail.
         let detail =
+            // Dropped: what is no problem's document has no detail.
             (try? JSONDecoder().decode(ProblemDocument.self, from: Data(body)))?.detail ?? "HTTP status \(status)"
         return HandlerError(type: "workflow_refused", message: detail, isRetryable: status != 422 && status != 410)
     }

@@ -129,7 +129,8 @@ class Definition:
             raise TypeError(f"{self.name}: lru_cache would cache the coroutine, which can be awaited only once: remove the cache")
         if self.required and any("args" not in schedule and "kwargs" not in schedule for schedule in self.schedules):
             name = self.required[0]
-            raise TypeError(f"{self.name}({name}): this parameter needs a default, or a value in the schedule: apus.every(60, kwargs={{\"{name}\": ...}})")
+            raise TypeError(
+                f"{self.name}({name}): this parameter needs a default, or a value in the schedule: apus.every(60, kwargs={{\"{name}\": ...}})")
 
     def check_annotations(self) -> None:
         """The checks that need resolved annotations. Raises `NameError` if one cannot be resolved."""
