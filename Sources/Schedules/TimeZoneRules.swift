@@ -48,7 +48,7 @@ public struct TimeZoneRules: Hashable, Sendable {
             var reader = TimeZoneReader(bytes)
             content = try reader.read()
         } catch {
-            throw ScheduleError("cannot load time zone \(name): \(error)")
+            throw ScheduleError("the node's tzdata file for \(name) is invalid: \(error)")
         }
         self.init(name: name, initialOffset: content.initialOffset, changes: content.changes)
     }

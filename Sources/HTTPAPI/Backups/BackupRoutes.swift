@@ -21,7 +21,7 @@ extension Route {
                     .init(
                         status: 200,
                         description:
-                            "One JSON object per line. The last line's `kind` is `more` if another page follows, or `end`.",
+                            "One JSON object per line. The last line's `kind` is `more` if another page follows, and `end` otherwise.",
                         schema: nil, mediaType: API.linesType)
                 ],
                 problems: [.invalidInput, .olderMember, .unavailable]),
@@ -143,7 +143,9 @@ extension Schemas {
                 "Tasks and workflows that were skipped because the cluster already has them, or has already finished them."
             ),
             "failed": described(
-                count, "Unfinished tasks that were imported as failed because they must not run again."),
+                count,
+                "The number of unfinished tasks that were imported as failed because a second run is unsafe, such as at-most-once tasks."
+            ),
             "paused": described(
                 array(string), "The queues that this import paused, because the request had the parameter `paused`."),
             "changed": described(array(string), "The kind and name of each changed setting."),

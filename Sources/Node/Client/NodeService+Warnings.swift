@@ -71,7 +71,7 @@ extension NodeService {
             guard let keys = status.keys, let share = keys.tightShare else { return nil }
             return
                 "\(name) has used \(share)% of its capacity for idempotency keys (\(MessageText.count(keys.count, "key"))); at 100% it "
-                + "rejects tasks with new keys and schedules stop running, so shorten idempotency_window or raise "
+                + "rejects tasks with new keys, which also stops schedules, so shorten idempotency_window or raise "
                 + "--max-queued-bytes"
         }
     }

@@ -54,8 +54,8 @@ extension OwnedQueue {
         if mayVouch { return nil }
         if voters.there.count < voters.needed { return waiting(for: voters) }
         return isConfirmed
-            ? "\(node.name) was paused or has not reached a quorum for "
-                + "\(Limits.fence.components.seconds)s; it resumes starting tasks once a majority of voters responds"
+            ? "\(node.name) has had no contact with a quorum (or its process was frozen) for "
+                + "\(Limits.fence.components.seconds)s; it accepts and starts tasks again once a majority of voters responds"
             : "\(node.name) is waiting for a majority of voters to confirm its membership; "
                 + "it then starts automatically"
     }

@@ -89,7 +89,8 @@ class Relay:
                         if time.monotonic() >= next_reminder:
                             next_reminder = time.monotonic() + _REJECTED_REMINDER_SECONDS
                             if rejected := table.count()[1]:
-                                apus.log.warning("rejected rows in apus_outbox: %d. Fix them, then run `python -m apus relay --retry`", rejected)
+                                apus.log.warning(
+                                    "apus_outbox has %d rejected row(s); fix them, then run `python -m apus relay --retry`", rejected)
                         if not has_more:
                             self._stop.wait(self.interval)
             except Exception as error:  # noqa: BLE001  Each driver has its own exceptions, and no row is lost.
