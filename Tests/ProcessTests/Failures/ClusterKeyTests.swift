@@ -100,7 +100,7 @@ extension ProcessTests {
                         try await nodes[1].cluster().warnings.allSatisfy { !$0.contains("cluster key") }
                     }
 
-                    #expect(try await verb(["relax"], at: nodes[1]).output.hasPrefix("open"))
+                    #expect(try await verb(["relax"], at: nodes[1]).output.hasPrefix("The cluster key is not required"))
                     for index in nodes.indices {
                         try await replace(index, of: &nodes, by: cluster.nodes[index], in: cluster)
                     }
