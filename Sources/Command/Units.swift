@@ -1,3 +1,5 @@
+import ApusPrimitives
+
 extension Duration {
     /// Parses a duration in a flag or a setting: `500ms`, `30s`, `1.5m`, `2h`, `7d` or `1h30m`.
     ///
@@ -6,7 +8,7 @@ extension Duration {
         let units = ["ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400]
         var seconds = 0.0
         if let number = Double(argument) {
-            seconds = number * (bareUnit / .seconds(1))
+            seconds = number * bareUnit.secondsValue
         } else if let number = Double(argument.dropLast()), let unit = units[String(argument.suffix(1))] {
             seconds = number * unit
         } else {

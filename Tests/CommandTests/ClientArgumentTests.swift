@@ -34,6 +34,11 @@ import Testing
         #expect(ShortID(text) == nil)
     }
 
+    /// A value that is off by a rounding error would exceed a limit that it should just meet.
+    @Test func wholeSecondsStayExact() throws {
+        for days in 1...365 { #expect(try OptionValue.seconds("\(days)d") == Double(days * 86_400)) }
+    }
+
     @Test func timesAreAbsoluteLocalOrRelative() throws {
         #expect(try OptionValue.time("2030-01-31T09:00:00+01:00").rfc3339 == "2030-01-31T08:00:00.000Z")
         #expect(try LocalTime.cell(OptionValue.time("2030-07-31 09:05")) == "2030-07-31 09:05:00.000")

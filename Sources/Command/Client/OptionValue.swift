@@ -10,7 +10,7 @@ enum OptionValue {
         guard let duration = Duration(argument: text) else {
             throw ValidationError("expected a duration such as 500ms, 30s, 5m, 2h or 7d")
         }
-        return duration / .seconds(1)
+        return duration.secondsValue
     }
 
     /// A date and time, or a duration that counts back from now. A bare number is rejected, because reading a Unix

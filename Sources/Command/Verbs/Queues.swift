@@ -258,7 +258,7 @@ extension Queues {
                 guard let duration = Duration(argument: text) else {
                     throw ValidationError("invalid timeout `\(text)`; expected a duration such as 30s or 5m")
                 }
-                return .number(duration / .seconds(1))
+                return .number(duration.secondsValue)
             case "max_bytes":
                 guard let bytes = ByteSize.parse(text) else {
                     throw ValidationError("invalid max_bytes `\(text)`; expected a size such as 512M or 2G")

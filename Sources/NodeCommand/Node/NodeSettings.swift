@@ -204,7 +204,7 @@ extension NodeSettings {
         case .maxQueuedBytes: return String(maxQueuedBytes)
         case .registerBytes: return String(registerBytes)
         case .keepFiles:
-            let days = keepFiles / .seconds(86_400)
+            let days = keepFiles.secondsValue / 86_400
             return Int(exactly: days).map { String($0) } ?? String(days)
         default: return nil
         }

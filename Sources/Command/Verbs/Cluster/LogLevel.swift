@@ -36,7 +36,7 @@ struct LogLevel: AsyncParsableCommand {
             guard let duration = Duration(argument: time) else {
                 throw ValidationError("--for: invalid value `\(time)`; expected a duration such as 30s, 5m or 2h")
             }
-            fields["for"] = .number(duration / .seconds(1))
+            fields["for"] = .number(duration.secondsValue)
         }
         return JSONWriter.bytes(of: JSONValue.object(fields))
     }
