@@ -1,23 +1,12 @@
 // swift-tools-version: 6.2
 import PackageDescription
 
-// A folder of Sources for each target; the target has "Apus" before it, since its name has to be the only one in all packages of a
-// program. Each imports only those of earlier rows:
+// Each target is a directory, Sources/LAYER/TARGET. A target imports only from its own layer and from the layers listed before it:
+// C and Core (no I/O), IO, Server, CLI. Module names have the prefix "Apus", because a module name must be unique among all packages
+// of a user's program. Sources/Apus/Documentation.docc/Development.md describes each target.
 //
-//     Primitives  Digests  Apus
-//     ApusTesting  Membership  Views  TaskLedger  WorkStealing  Schedules  Past  EventLoop
-//     Sealing
-//     Wire  Service  Journal  Registry  TaskExecution  WebServer  WebClient
-//     Peers  APIModel  TaskHandlers
-//     APIReports  Node  Traces
-//     HTTPAPI  Command
-//     ApusNode  NodeCommand  Simulation
-//     Program  Simulate
-//
-// Apus, ApusTesting and ApusNode are for programs of users, and alone products: a package that uses this one by its URL loads all that its products are made of.
-// `swift build --product apus` knows the programs all the same.
-//
-// What each of them is: Sources/Apus/Documentation.docc/Development.md.
+// Only the three libraries are declared as products, because a package that depends on this one loads every target of its products.
+// `swift build --product apus` still builds the executable.
 
 let strict: [SwiftSetting] = [
     .treatAllWarnings(as: .error),
@@ -33,7 +22,7 @@ let singleObject: [SwiftSetting] = [
     .unsafeFlags(["-Xfrontend", "-enable-single-module-llvm-emission"], .when(configuration: .release))
 ]
 
-/// For targets that no task passes through. Optimizing them would only make the build longer.
+/// For targets outside the per-task code path. Optimizing them would only make the build longer.
 let unoptimized: [SwiftSetting] = singleObject + [.unsafeFlags(["-Onone"], .when(configuration: .release))]
 
 let httpTypes: Target.Dependency = .product(name: "HTTPTypes", package: "swift-http-types")
@@ -42,15 +31,13 @@ let tracing: Target.Dependency = .product(name: "Tracing", package: "swift-distr
 let arguments: Target.Dependency = .product(name: "ArgumentParser", package: "swift-argument-parser")
 let collections: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
 
-/// A target of ours: every one is compiled with the same strictness.
-///
-/// - Parameter folder: nil: as the target is called, without "Apus".
-func room(
-    _ name: String, in folder: String? = nil, _ dependencies: [Target.Dependency] = [], settings: [SwiftSetting] = []
+/// Declares a Swift target in `Sources/DIRECTORY`. The module name defaults to "Apus" followed by the last path component.
+func target(
+    _ directory: String, module: String? = nil, _ dependencies: [Target.Dependency] = [], settings: [SwiftSetting] = []
 ) -> Target {
     .target(
-        name: name, dependencies: dependencies, path: "Sources/" + (folder ?? String(name.dropFirst("Apus".count))),
-        swiftSettings: strict + settings)
+        name: module ?? "Apus" + (directory.split(separator: "/").last ?? ""), dependencies: dependencies,
+        path: "Sources/" + directory, swiftSettings: strict + settings)
 }
 
 func tests(_ name: String, _ dependencies: [Target.Dependency], exclude: [String] = []) -> Target {
@@ -72,88 +59,89 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.2"),
     ],
     targets: [
-        .systemLibrary(name: "ApusCLibuv", path: "Sources/CLibuv"),
-        .systemLibrary(name: "ApusCHiredis", path: "Sources/CHiredis"),
-        .systemLibrary(name: "ApusCCurl", path: "Sources/CCurl"),
-        .systemLibrary(name: "ApusCCrypto", path: "Sources/CCrypto"),
-        // GLib's include paths come from pkg-config; libvips' own .pc asks for flags that the package manager prohibits.
+        .systemLibrary(name: "ApusCLibuv", path: "Sources/C/Libuv"),
+        .systemLibrary(name: "ApusCHiredis", path: "Sources/C/Hiredis"),
+        .systemLibrary(name: "ApusCCurl", path: "Sources/C/Curl"),
+        .systemLibrary(name: "ApusCCrypto", path: "Sources/C/Crypto"),
+        // GLib's include paths come from pkg-config; libvips' own .pc file has flags that SwiftPM prohibits.
         .systemLibrary(
-            name: "ApusCVips", path: "Sources/CVips", pkgConfig: "gobject-2.0", providers: [.apt(["libvips-dev"])]),
-        .target(name: "ApusCImages", dependencies: ["ApusCVips"], path: "Sources/CImages"),
+            name: "ApusCVips", path: "Sources/C/Vips", pkgConfig: "gobject-2.0", providers: [.apt(["libvips-dev"])]),
+        .target(name: "ApusCImages", dependencies: ["ApusCVips"], path: "Sources/C/Images"),
 
-        // Starts programs that end with the node.
-        .target(name: "ApusCChild", path: "Sources/CChild"),
+        // Starts child processes that exit when the node exits.
+        .target(name: "ApusCChild", path: "Sources/C/Child"),
 
-        // The dashboard's files, inside the program.
+        // Embeds the dashboard's files in the executable.
         .target(
-            name: "ApusCDashboard", path: "Sources/CDashboard", exclude: ["page"], linkerSettings: [.linkedLibrary("z")]
+            name: "ApusDashboard", path: "Sources/Server/Dashboard", exclude: ["page"],
+            linkerSettings: [.linkedLibrary("z")]
         ),
 
-        room("Apus", in: "Apus", [logging, tracing]),
-        room("ApusTesting", in: "ApusTesting", ["Apus", logging]),
+        target("Apus", module: "Apus", [logging, tracing]),
+        target("Clients/swift/ApusTesting", module: "ApusTesting", ["Apus", logging]),
 
-        room("ApusPrimitives"),
-        room("ApusDigests", ["ApusCCrypto"]),
+        target("Core/Primitives"),
+        target("IO/Digests", ["ApusCCrypto"]),
 
-        room("ApusMembership", ["ApusPrimitives", collections], settings: singleObject),
-        room("ApusViews", ["ApusPrimitives"], settings: singleObject),
-        room("ApusTaskLedger", ["ApusPrimitives", collections]),
-        room("ApusWorkStealing", ["ApusPrimitives", collections]),
-        room("ApusSchedules", ["ApusPrimitives"]),
-        room("ApusPast", ["ApusPrimitives"], settings: singleObject),
+        target("Core/Membership", ["ApusPrimitives", collections], settings: singleObject),
+        target("Core/Views", ["ApusPrimitives"], settings: singleObject),
+        target("Core/TaskLedger", ["ApusPrimitives", collections]),
+        target("Core/WorkStealing", ["ApusPrimitives", collections]),
+        target("Core/Schedules", ["ApusPrimitives"]),
+        target("Core/History", ["ApusPrimitives"], settings: singleObject),
 
-        room("ApusWire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"], settings: singleObject),
-        room("ApusEventLoop", ["ApusPrimitives", "ApusCLibuv"]),
-        room("ApusSealing", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"], settings: singleObject),
-        room("ApusJournal", ["ApusPrimitives", "ApusEventLoop"], settings: singleObject),
-        room(
-            "ApusRegistry", ["ApusPrimitives", "ApusEventLoop", "ApusSealing", "ApusCHiredis"], settings: singleObject),
-        room("ApusWebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes], settings: singleObject),
-        room("ApusWebClient", ["ApusPrimitives", "ApusEventLoop", "ApusCCurl", httpTypes]),
-        room("ApusPeers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"], settings: singleObject),
+        target(
+            "Core/Wire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"], settings: singleObject),
+        target("IO/EventLoop", ["ApusPrimitives", "ApusCLibuv"]),
+        target(
+            "IO/Security", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"], settings: singleObject),
+        target("IO/Journal", ["ApusPrimitives", "ApusEventLoop"], settings: singleObject),
+        target(
+            "IO/Registry", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity", "ApusCHiredis"], settings: singleObject),
+        target("IO/WebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes], settings: singleObject),
+        target("IO/WebClient", ["ApusPrimitives", "ApusEventLoop", "ApusCCurl", httpTypes]),
+        target("IO/Peers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"], settings: singleObject),
 
-        room("ApusTaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
-        room(
-            "ApusService", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", logging],
+        target("Server/TaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
+        target(
+            "Server/Service", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", logging],
             settings: singleObject),
-        room(
-            "ApusNodeCore", in: "Node",
+        target(
+            "Server/Node", module: "ApusNodeCore",
             [
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWorkStealing", "ApusSchedules",
-                "ApusWire", "ApusJournal", "ApusPast",
-                "ApusEventLoop", "ApusRegistry", "ApusPeers", "ApusSealing",
+                "ApusWire", "ApusJournal", "ApusHistory",
+                "ApusEventLoop", "ApusRegistry", "ApusPeers", "ApusSecurity",
                 "ApusTaskExecution", "ApusService", "ApusAPIModel", collections, logging,
             ]),
 
         // A whole cluster of real nodes in one process, on a virtual clock, network, disk and Redis.
-        room(
-            "ApusSimulation",
-            [
+        .target(
+            name: "ApusSimulator",
+            dependencies: [
                 "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusWire",
                 "ApusEventLoop", "ApusRegistry",
-                "ApusPeers", "ApusSealing", "ApusPast",
+                "ApusPeers", "ApusSecurity", "ApusHistory",
                 "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI",
                 collections, logging,
-            ]),
+            ], path: "Tests/Simulator/Engine", swiftSettings: strict),
         .executableTarget(
-            name: "Simulate",
-            dependencies: [
-                "ApusPrimitives", "ApusSimulation", arguments,
-            ], swiftSettings: strict),
+            name: "SimulatorRunner", dependencies: ["ApusPrimitives", "ApusSimulator", arguments],
+            path: "Tests/Simulator/Runner", swiftSettings: strict),
         tests(
             "SimulationTests",
             [
                 "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusEventLoop", "ApusRegistry",
                 "ApusPeers", "ApusJournal",
-                "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulation", "ApusMutator",
+                "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulator", "ApusMutator",
             ]),
         // Features in combination, through the HTTP API of a simulated cluster.
         tests(
             "FeatureTests",
-            ["ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulation"]),
+            ["ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulator"]),
 
-        room(
-            "ApusTaskHandlers",
+        target(
+            "Server/TaskHandlers",
             [
                 "ApusPrimitives", "ApusEventLoop", "ApusTaskLedger", "ApusWire", "ApusTaskExecution",
                 "ApusService",
@@ -161,58 +149,58 @@ let package = Package(
                 "ApusCImages",
                 "ApusCChild", httpTypes, logging,
             ]),
-        room(
-            "ApusAPIModel", ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", "ApusService"],
+        target(
+            "Server/APIModel", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService"],
             settings: singleObject),
-        room(
-            "ApusAPIReports",
-            ["ApusPrimitives", "ApusPast", "ApusTaskLedger", "ApusViews", "ApusService", "ApusAPIModel"],
+        target(
+            "Server/APIReports",
+            ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService", "ApusAPIModel"],
             settings: unoptimized),
-        room(
-            "ApusHTTPAPI",
+        target(
+            "Server/HTTPAPI",
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
                 "ApusWebServer", "ApusService", "ApusTaskExecution",
-                "ApusAPIModel", "ApusAPIReports", "ApusCDashboard", "ApusSealing", "ApusPast",
+                "ApusAPIModel", "ApusAPIReports", "ApusDashboard", "ApusSecurity", "ApusHistory",
                 httpTypes,
                 logging,
             ]),
-        room(
-            "ApusTraces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
+        target(
+            "Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
         tests(
             "TracesTests",
             ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", "ApusTraces", httpTypes, logging]),
-        // A node inside of a program of a user.
-        room(
-            "ApusNode", in: "ApusNode",
+        // A node embedded in a user's program.
+        target(
+            "Clients/swift/ApusNode", module: "ApusNode",
             [
                 "Apus", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusRegistry", "ApusTaskExecution",
                 "ApusService",
-                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusSealing", logging,
+                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusSecurity", logging,
             ]),
-        room(
-            "ApusCommand",
+        target(
+            "CLI/ClientCommands",
             [
                 "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusService", "ApusAPIModel", "ApusAPIReports",
-                "ApusWebClient", "ApusTaskHandlers", "ApusSealing", httpTypes, arguments, logging,
+                "ApusWebClient", "ApusTaskHandlers", "ApusSecurity", httpTypes, arguments, logging,
             ], settings: unoptimized),
-        room(
-            "ApusNodeCommand",
+        target(
+            "CLI/NodeCommand",
             [
-                "ApusCommand",
+                "ApusClientCommands",
                 "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusJournal", "ApusService", "ApusAPIModel",
                 "ApusRegistry", "ApusTaskExecution", "ApusNodeCore",
                 "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusTaskHandlers", "ApusTraces", "ApusCChild",
-                "ApusSealing",
+                "ApusSecurity",
                 httpTypes, arguments, logging,
             ], settings: unoptimized),
         .executableTarget(
-            name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/Program", swiftSettings: strict),
+            name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/CLI/Main", swiftSettings: strict),
         tests(
             "CommandTests",
             [
                 "ApusPrimitives", "ApusEventLoop", "ApusWebServer", "ApusAPIModel", "ApusRegistry", "ApusService",
-                "ApusCommand", "ApusNodeCommand", "ApusAPIReports", "ApusSealing",
+                "ApusClientCommands", "ApusNodeCommand", "ApusAPIReports", "ApusSecurity",
                 httpTypes,
                 arguments, logging,
             ], exclude: ["Released"]),
@@ -221,7 +209,8 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusWire", "ApusJournal", "ApusPeers",
                 "ApusWebServer",
-                "ApusAPIModel", "ApusAPIReports", "ApusSealing", "ApusCommand", "ApusNodeCommand", "apus", "Apus",
+                "ApusAPIModel", "ApusAPIReports", "ApusSecurity", "ApusClientCommands", "ApusNodeCommand", "apus",
+                "Apus",
                 "ApusTesting", "ApusNode",
                 httpTypes, tracing, .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
             ], exclude: ["Released"]),
@@ -229,16 +218,17 @@ let package = Package(
             "HTTPAPITests",
             [
                 "ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusPast",
+                "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusHistory",
                 httpTypes,
                 logging, "ApusMutator",
             ], exclude: ["Golden", "Released"]),
 
         // Test support: generates inputs for parsers, and scales property tests.
-        .target(name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Mutator", swiftSettings: strict),
+        .target(
+            name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Support/Mutator", swiftSettings: strict),
         tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
         tests("DigestsTests", ["ApusDigests"]),
-        tests("SealingTests", ["ApusPrimitives", "ApusEventLoop", "ApusSealing"]),
+        tests("SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
         tests(
             "WebServerTests",
             ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes, "ApusMutator"]),
@@ -246,7 +236,7 @@ let package = Package(
         tests("ViewsTests", ["ApusPrimitives", "ApusViews", "ApusMutator"]),
         tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", "ApusMutator", collections]),
         tests("WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
-        tests("PastTests", ["ApusPrimitives", "ApusPast", "ApusMutator"]),
+        tests("HistoryTests", ["ApusPrimitives", "ApusHistory", "ApusMutator"]),
         tests("SchedulesTests", ["ApusPrimitives", "ApusSchedules", "ApusMutator"]),
         tests(
             "WireTests",
@@ -269,19 +259,19 @@ let package = Package(
                 "ApusCImages", httpTypes, "ApusMutator",
             ]),
         tests(
-            "PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers", "ApusSealing", "ApusMutator"]),
+            "PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers", "ApusSecurity", "ApusMutator"]),
     ]
 )
 
-// One target of tests and what it needs, so that an edit is tested within seconds: see `scripts/test --filter`.
+// Reduces the package to one test target and its dependencies, so that an edit is tested within seconds. See `scripts/test --filter`.
 if let only = Context.environment["APUS_ONLY"] {
     var needed: Set<String> = []
-    var rest = [only]
-    while let name = rest.popLast() {
+    var unvisited = [only]
+    while let name = unvisited.popLast() {
         guard let target = package.targets.first(where: { $0.name == name }), needed.insert(name).inserted else {
             continue
         }
-        for case .byNameItem(let other, _) in target.dependencies { rest.append(other) }
+        for case .byNameItem(let other, _) in target.dependencies { unvisited.append(other) }
     }
     package.targets.removeAll { !needed.contains($0.name) }
     package.products = []

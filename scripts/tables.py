@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-# Their values are made, sent, and gone; or they run in no node.
-OTHERS = {"APIModel", "APIReports", "Apus", "ApusTesting", "Command", "NodeCommand", "Program", "Service", "Simulate", "Simulation", "Wire"}
+# These targets run outside a node, or hold values only while one message is processed.
+EXEMPT = [Path("Sources", name) for name in ("Apus", "CLI", "Clients/swift/ApusTesting", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")]
 TYPE = re.compile(r'^[^"/]*\b(struct|class|actor|enum) \w')
 COMPUTED = re.compile(r"^[^=]*(\{ .*\}|\{)$")
 TABLE = re.compile(r"\b(var \w+|let \w+ = Mutex<).*(\[\[?[A-Z][\w.]*\]?: |\bSet<|\bSortedChunks<)")
@@ -54,9 +54,10 @@ def tables(text: str) -> Iterator[tuple[int, str]]:
 def main() -> int:
     found = [code for _, code in tables(EXAMPLE)]
     assert len(found) == EXAMPLE.count("found") == 4, found
+    assert all(directory.is_dir() for directory in EXEMPT), EXEMPT
     code = 0
     for path in sorted(Path("Sources").rglob("*.swift")):
-        if path.parts[1] in OTHERS:
+        if any(path.is_relative_to(directory) for directory in EXEMPT):
             continue
         for number, line in tables(path.read_text()):
             if "  // Bound: " not in line:

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-FILES = list((pathlib.Path(__file__).parents[2] / "Sources/CDashboard/page").iterdir())
+FILES = list((pathlib.Path(__file__).parents[2] / "Sources/Server/Dashboard/page").iterdir())
 TEXTS = {file.name: file.read_text() for file in FILES}
 TOKENS = re.findall(r"--([\w-]+): ?light-dark\((#\w{6}), ?(#\w{6})\)", TEXTS["style.css"])
 THEMES = {"light": {n: light for n, light, _ in TOKENS}, "dark": {n: dark for n, _, dark in TOKENS}}

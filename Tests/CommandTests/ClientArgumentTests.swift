@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// How the client commands read short IDs, times and JSON, and how they report errors.
 @Suite struct ClientArgumentTests {

@@ -5,7 +5,7 @@ import Foundation
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Asking nodes of which some hang, some are dead, and some answer nonsense.
 struct ClusterClientTests {

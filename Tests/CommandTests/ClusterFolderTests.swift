@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 /// What this machine remembers of its cluster, and the lock on it.

@@ -1,8 +1,8 @@
-import ApusSealing
+import ApusSecurity
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Which token the verbs send, and where to.
 @Suite struct CredentialsTests {

@@ -3,7 +3,7 @@ import ApusJournal
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 /// `journal inspect` and `journal repair`: which folders they take, and which not.

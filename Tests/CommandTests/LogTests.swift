@@ -5,7 +5,7 @@ import Logging
 import Synchronization
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What a node writes into its log, and at which level.
 @Suite struct LogTests {

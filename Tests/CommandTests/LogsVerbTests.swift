@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// How `apus logs` shows what nodes have written.
 @Suite struct LogsVerbTests {

@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What is printed for a narrow screen, and for somebody who calls the program by another name.
 struct NarrowTests {

@@ -1,11 +1,11 @@
 import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
-import ApusSealing
+import ApusSecurity
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 /// The settings of a node: where they come from, what beats what, and what is refused.

@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 @Suite struct OutputTests {
     private let terminal = Terminal(isColoured: true, isInteractive: true)
@@ -52,7 +52,7 @@ import Testing
     }
 
     private static let sources = Result {
-        try ["Command", "NodeCommand"].flatMap { target in
+        try ["CLI/ClientCommands", "CLI/NodeCommand"].flatMap { target in
             let folder = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../../Sources/\(target)")
             return try FileManager.default.subpathsOfDirectory(atPath: folder.standardized.path).filter {
                 $0.hasSuffix(".swift")

@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Which ports are free, who has the others, and which one a node gets.
 struct PortsTests {

@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Processes that are started and signalled: the right ones, and only those.
 struct ProcessIdentityTests {

@@ -1,7 +1,7 @@
 import ApusAPIModel
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 @Suite struct QueuesVerbTests {
     @Test(arguments: [

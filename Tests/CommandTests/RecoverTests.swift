@@ -3,7 +3,7 @@ import ApusAPIReports
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What `recover` says.
 struct RecoverTests {

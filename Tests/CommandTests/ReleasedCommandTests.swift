@@ -2,7 +2,7 @@ import ArgumentParser
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 /// What scripts for released versions say is still understood. `Released/VERSION.txt` has a verb a line, with its arguments and

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusAPIReports
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Documents of a cluster, as its nodes would send them.
 struct SampleCluster {

@@ -1,7 +1,7 @@
 import ApusPrimitives
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What goes to a terminal and comes from it.
 @Suite struct ScreenTests {

@@ -2,7 +2,7 @@ import ApusNodeCore
 import ApusPrimitives
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 struct SeedResolutionTests {

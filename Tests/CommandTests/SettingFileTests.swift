@@ -3,7 +3,7 @@ import ArgumentParser
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 /// Files and folders that settings name.

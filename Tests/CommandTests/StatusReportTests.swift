@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What `status` prints and exits with.
 struct StatusReportTests {

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What `status --watch` tells of a cluster that changes.
 @Suite struct StoryTests {

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// `top`, without a terminal: what it draws of documents, and what keys do.
 @Suite struct TopTests {

@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 @Suite struct UnitsTests {

@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusNodeCommand
 
 @Suite(.timeLimit(.minutes(1))) struct WatchedFilesTests {

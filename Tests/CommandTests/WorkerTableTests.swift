@@ -3,7 +3,7 @@ import ApusAPIReports
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 @Suite struct WorkerTableTests {
     private static let workers = """

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 extension APICluster {
     convenience init(nodes: Int = 1, _ configure: (inout WorldSettings) -> Void = { _ in }) throws {

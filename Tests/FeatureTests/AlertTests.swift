@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Alerts, and how they relate to the health of the cluster.
 @Suite struct AlertTests {

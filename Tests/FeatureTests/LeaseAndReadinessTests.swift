@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 @Suite struct LeaseAndReadinessTests {
     @Test func anExtendedLeaseSurvivesAFailover() throws {

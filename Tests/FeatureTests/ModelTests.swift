@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 @Suite struct ModelTests {
     /// These seeds find all bugs of `scripts/simulate --model --mutants`. Seed 98 retries a group whose parent was undone,

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Results, files, signals and failed workflows live as long as promised, and no longer.
 @Suite struct RetentionTests {

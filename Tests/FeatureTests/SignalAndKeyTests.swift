@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Signals and unique keys together with retry, cancel and expiry.
 @Suite struct SignalAndKeyTests {

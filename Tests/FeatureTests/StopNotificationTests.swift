@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// A worker learns promptly that an attempt is over, wherever it is in its cycle of lease requests. Node 0 owns the tasks.
 @Suite struct StopNotificationTests {

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// `why` names the task, signal or limit that blocks a task.
 @Suite struct WhyTests {

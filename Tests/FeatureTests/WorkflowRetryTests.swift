@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Retries and cancellations of workflows, by every route.
 @Suite struct WorkflowRetryTests {

@@ -6,7 +6,7 @@ import Testing
 /// The dashboard, as it lies in the program.
 @Suite struct DashboardTests {
     private static let folder = URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
-        .deletingLastPathComponent().appendingPathComponent("Sources/CDashboard/page")
+        .deletingLastPathComponent().appendingPathComponent("Sources/Server/Dashboard/page")
     private static let files = Result { try FileManager.default.contentsOfDirectory(atPath: folder.path).sorted() }
 
     private let api = Routes()

@@ -1,4 +1,4 @@
-import ApusPast
+import ApusHistory
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger

@@ -1,6 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
-import ApusPast
+import ApusHistory
 import ApusPrimitives
 import ApusService
 import HTTPTypes

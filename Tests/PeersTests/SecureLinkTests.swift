@@ -1,7 +1,7 @@
 import ApusEventLoop
 import ApusPeers
 import ApusPrimitives
-import ApusSealing
+import ApusSecurity
 import Testing
 
 /// The tests of links once more, on a `SecureNetwork`. One at a time, so that they take no time from the others.

@@ -29,7 +29,9 @@ import Testing
 
     /// Writers cannot know a number that stands in a reader.
     @Test func readersNameTheirBounds() throws {
-        for file in try Self.files() where file.name.hasPrefix("Wire/") || file.name.hasPrefix("Node/Calls/") {
+        let readers = try Self.files().filter { $0.name.hasPrefix("Core/Wire/") || $0.name.hasPrefix("Server/Node/") }
+        #expect(readers.count > 100)
+        for file in readers {
             for match in file.text.matches(of: /upTo: [0-9][0-9_]*\b(?! \*)/) {
                 #expect(Bool(false), "\(file.name): \(match.output)")
             }

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Any node takes a task, any node tells about it, and results are in Redis.

@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Who is there of the workers, and types that are declared before their first one comes.

@@ -2,7 +2,7 @@ import ApusAPIModel
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// What a client does wrong is told as a problem document, and does no harm.

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// The client commands against real nodes, run from a shell as a user or a script would run them.

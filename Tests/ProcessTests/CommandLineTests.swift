@@ -2,7 +2,7 @@ import ApusAPIModel
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// The verbs of `apus` as a user types them.

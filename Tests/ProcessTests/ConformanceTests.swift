@@ -3,7 +3,7 @@ import ApusAPIReports
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Other people's tools hold the server to its own OpenAPI document.

@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// What became of a task, and what one may still do about it: from any node, and after the one that had it is gone.

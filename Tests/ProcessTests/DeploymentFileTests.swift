@@ -2,7 +2,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// What the files for systemd and Kubernetes ask for, done to real nodes. Neither of the two runs here.

@@ -3,7 +3,7 @@ import ApusNode
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// A node in a program of a user: this process.

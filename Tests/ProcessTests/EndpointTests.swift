@@ -2,7 +2,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Types of tasks with settings: an endpoint to which nodes post them, and a circuit breaker.

@@ -3,7 +3,7 @@ import ApusPrimitives
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// A node that cannot take a task passes it on, one hop; when nobody can, the client is told when to try again.

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Idempotency keys and ordering keys on real nodes: at two nodes at the same time, through a crash, and through a join.

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// What Prometheus is told, and the files that it is given.

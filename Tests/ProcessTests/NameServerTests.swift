@@ -2,7 +2,7 @@ import ApusAPIModel
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     @Suite(.enabled("mount namespaces are permitted") { await SmallDisk.arePermitted }) struct NameServers {

@@ -2,7 +2,7 @@ import ApusAPIReports
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// The commands that manage the nodes of a cluster that `up` did not start.

@@ -3,7 +3,7 @@ import ApusTesting
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Common uses of the library, in memory and with real nodes. One of them is an example of the page "Swift".

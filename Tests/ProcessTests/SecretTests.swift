@@ -7,7 +7,7 @@ import HTTPTypes
 import Synchronization
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Secrets by name: a server and a program get one and repeat it, and the cluster keeps it nowhere.

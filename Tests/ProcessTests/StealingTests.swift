@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Work that arrives at one node is done by all.

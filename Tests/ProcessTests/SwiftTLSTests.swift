@@ -2,7 +2,7 @@ import Apus
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// The library for Swift and a node with HTTPS. All else about TLS is in `Tests/Python/test_tls.py`.

@@ -5,7 +5,7 @@ import Synchronization
 import Testing
 import Tracing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// What users write in Swift, in this process, with a cluster of real ones.

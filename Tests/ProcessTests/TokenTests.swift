@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Tokens at real nodes: a revocation holds at all of them when it is answered.

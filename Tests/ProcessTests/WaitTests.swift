@@ -3,7 +3,7 @@ import ApusPrimitives
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Request and reply: who submits, or asks, may wait for the end, at any node, and whoever dies meanwhile.

@@ -2,7 +2,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Programs of users in Python, which take tasks from a cluster: outside of the checkout, with nothing but the one file.

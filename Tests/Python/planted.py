@@ -1,6 +1,6 @@
 """Writes rows into the history of a node, as an earlier process of it would have: no test can wait for a week.
 
-The layouts are those of `Sources/Past`. So tests that use this also see that files of today are still read.
+The layouts are those of `Sources/Core/History`. So tests that use this also see that files of today are still read.
 """
 
 import collections

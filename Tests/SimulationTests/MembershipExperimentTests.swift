@@ -1,7 +1,7 @@
 import ApusPrimitives
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Small budgets of what `MembershipExperiment` measures. The figures of a long run are in the design.
 @Suite struct MembershipExperimentTests {

@@ -7,7 +7,7 @@ import Testing
     @Test func everyTagNamesItsSenderAndPurpose() throws {
         let project = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../..").standardized
         let source = try String(
-            contentsOf: project.appending(path: "Sources/Wire/MessageTag.swift"), encoding: .utf8)
+            contentsOf: project.appending(path: "Sources/Core/Wire/MessageTag.swift"), encoding: .utf8)
         let documented = source.matches(of: /\/\/\/ [^:\n]+: .+\n(?: +\/\/\/.+\n)* +case (\w+) =/).map {
             String($0.output.1)
         }

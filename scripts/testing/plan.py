@@ -18,7 +18,7 @@ RELEASE_BINARY = pathlib.Path(".build/release-build/release/apus").absolute()
 BUILD_TIMEOUT_SECONDS = 3600
 
 #: Unit test targets that use real sockets, files or timers. The others only compute.
-WAITING_TARGETS = {"EventLoop", "Sealing", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
+WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
 FIRST_TIER_SUITES = {"AnyNode", "Stealing", "Crash", "Restart", "CommandLineVerbs", "ReadmeCommands", "DocumentedLayout"}
 #: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
@@ -182,9 +182,9 @@ def simulation(seeds: int) -> list[Step]:
     """Short, long and busy runs each find some of the planted bugs much sooner than the other two."""
     runs = [("short", seeds, ["--minutes", "1"]), ("long", (seeds + 3) // 4, ["--minutes", "6"]),
             ("busy", (seeds + 29) // 30, ["--minutes", "6", "load=400", "intensity=90"])]
-    build = Step("simulator build", ["scripts/packaging/build", "Simulate"], Load.COMPUTE, lock="release", timeout_seconds=BUILD_TIMEOUT_SECONDS)
+    build = Step("simulator build", ["scripts/packaging/build", "SimulatorRunner"], Load.COMPUTE, lock="release", timeout_seconds=BUILD_TIMEOUT_SECONDS)
     return [build] + [
-        Step(f"simulator, {kind} runs", [str(RELEASE_BINARY.with_name("Simulate")), "--seeds", str(count), *options], Load.COMPUTE,
+        Step(f"simulator, {kind} runs", [str(RELEASE_BINARY.with_name("SimulatorRunner")), "--seeds", str(count), *options], Load.COMPUTE,
              after=(build.name,), timeout_seconds=3600)
         for kind, count, options in runs]
 

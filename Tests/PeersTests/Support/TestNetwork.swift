@@ -1,6 +1,6 @@
 import ApusEventLoop
 import ApusPrimitives
-import ApusSealing
+import ApusSecurity
 
 /// What the links of a `TestNode` run on.
 enum TestNetwork: Sendable {

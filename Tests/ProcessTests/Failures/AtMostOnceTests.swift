@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// `delivery: at_most_once`: a task that may have begun is never begun again, unless somebody asks for a new run.

@@ -1,12 +1,12 @@
 import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
-import ApusSealing
+import ApusSecurity
 import ApusWire
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusPeers
 
 extension ProcessTests {

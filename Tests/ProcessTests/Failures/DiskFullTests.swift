@@ -4,7 +4,7 @@ import Foundation
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// A disk without room: new tasks are refused with a sentence that helps, what runs goes on, and nothing is lost.

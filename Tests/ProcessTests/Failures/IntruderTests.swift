@@ -3,7 +3,7 @@ import ApusWire
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 @testable import ApusPeers
 
 extension ProcessTests {

@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// SIGTERM: a node hands over what it has and leaves, and nobody notices.

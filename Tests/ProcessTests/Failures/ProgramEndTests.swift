@@ -2,7 +2,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// `exec`: programs of the operator, which a node that is killed can end no more.

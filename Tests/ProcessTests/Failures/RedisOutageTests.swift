@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Redis goes away, comes back empty, and is flushed: no node dies, no task is lost, and results get there in the

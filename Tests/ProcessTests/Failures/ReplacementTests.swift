@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Nodes that come back where others have gone on, and a Redis that has forgotten who runs.

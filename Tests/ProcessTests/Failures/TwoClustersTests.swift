@@ -1,7 +1,7 @@
 import ApusAPIModel
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Two clusters that share a Redis, and of which one is told the other's addresses, stay two clusters.

@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// The program that is tested.
 enum Binary {

@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What the client of this project does not tell: the headers of an answer.
 enum Curl {

@@ -2,7 +2,7 @@ import ApusPrimitives
 import Foundation
 import Synchronization
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// When something was done to which nodes, and when handlers began: so that it can be told whether a second run of a
 /// task had a cause.

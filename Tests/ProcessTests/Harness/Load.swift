@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Synchronization
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Submits tasks to every node all the time, whatever happens to the nodes, and remembers which were accepted.
 ///

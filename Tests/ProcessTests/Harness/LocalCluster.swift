@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// A cluster of real processes on ports and in a folder of its own, with a Redis of its own; on request in a network
 /// of its own.

@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Follows pages of the manual in a folder, and with a local cluster, of its own. What is true elsewhere is replaced:
 ///

@@ -1,7 +1,7 @@
 import Foundation
 import Synchronization
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// A network namespace of a test's own: what lives in it sees no interface of the machine but its own.
 struct NetworkNamespace: Hashable, Sendable {

@@ -1,7 +1,7 @@
 import Foundation
 import Synchronization
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Lets this process ask a server that listens on 127.0.0.1 inside a network namespace: each connection to the same
 /// port out here is carried there. What the test does to the namespace's network does not touch it.

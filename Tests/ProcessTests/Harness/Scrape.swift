@@ -1,7 +1,7 @@
 import ApusAPIModel
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// What a node answers to Prometheus.
 struct Scrape {

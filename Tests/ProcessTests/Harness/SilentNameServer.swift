@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// A name server that answers nothing: whatever its clients look up takes them ten seconds, unless `/etc/hosts` has it.
 ///

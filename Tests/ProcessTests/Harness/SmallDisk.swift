@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// A file system of a few megabytes that only the processes of a test see: a tmpfs in a mount namespace of its own,
 /// which a sleeping process keeps alive. Its end is the end of both.

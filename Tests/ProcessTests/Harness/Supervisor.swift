@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Ends what a test has started, however the test ends: also when its process crashes, is killed, or hits a time limit.
 ///

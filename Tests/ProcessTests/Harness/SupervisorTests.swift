@@ -1,7 +1,7 @@
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     @Suite struct Supervisors {

@@ -6,7 +6,7 @@ import HTTPTypes
 import Synchronization
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Where a process of a test runs.
 struct Place: Sendable {

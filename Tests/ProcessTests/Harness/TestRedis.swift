@@ -3,7 +3,7 @@ import ApusPrimitives
 import Foundation
 import Synchronization
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// A Redis of a test's own, without persistence: what is killed forgets.
 final class TestRedis: Sendable {

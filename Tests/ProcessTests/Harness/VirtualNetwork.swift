@@ -1,6 +1,6 @@
 import Foundation
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 /// Hosts on one switch: a network namespace each, with a veth to the switch's own. Nothing of the machine's
 /// interfaces is touched, and all of it goes with the test.

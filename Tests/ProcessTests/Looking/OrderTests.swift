@@ -3,7 +3,7 @@ import ApusAPIReports
 import Foundation
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// What a node is told to do by way of another one.

@@ -3,7 +3,7 @@ import ApusPrimitives
 import HTTPTypes
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     @Suite struct Reading {

@@ -2,7 +2,7 @@ import ApusAPIModel
 import ApusPrimitives
 import Testing
 
-@testable import ApusCommand
+@testable import ApusClientCommands
 
 extension ProcessTests {
     /// Traces of tasks, as a receiver of OpenTelemetry gets them.

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// The checker of what primaries commit: each thing that must not be is found, and nothing else.
 struct LedgerHistoryTests {

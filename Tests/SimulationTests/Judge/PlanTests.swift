@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Drawing a run from its seed.
 struct PlanTests {

@@ -2,7 +2,7 @@ import ApusMutator
 import ApusPrimitives
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Whole runs, short ones: that they work, repeat, and can fail.
 struct RunTests {

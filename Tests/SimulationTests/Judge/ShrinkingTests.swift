@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Making failing runs smaller: with made-up runs, whose causes are known.
 struct ShrinkingTests {

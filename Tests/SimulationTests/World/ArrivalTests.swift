@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusService
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// What a node that has just started tells probes while large results lack copies.
 @Suite struct ArrivalTests {

@@ -5,7 +5,7 @@ import ApusViews
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Nodes that begin, or begin again, where something is missing: others, a disk, the right time.
 @Suite struct BeginningTests {

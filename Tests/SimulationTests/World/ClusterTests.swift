@@ -6,7 +6,7 @@ import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// A world whose nodes were started, and what its clients were told.
 final class Colony: @unchecked Sendable {

@@ -1,7 +1,7 @@
 import ApusService
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 extension Colony {
     private final class Answer<Value>: @unchecked Sendable { var value: Value? }

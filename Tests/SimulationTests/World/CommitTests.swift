@@ -5,7 +5,7 @@ import ApusWire
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Rule R5: nobody is told an outcome that is not committed, whatever question its task comes up in.
 ///

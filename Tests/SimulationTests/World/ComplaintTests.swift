@@ -6,7 +6,7 @@ import ApusViews
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// What a node knows to be wrong, people are told.
 @Suite struct ComplaintTests {

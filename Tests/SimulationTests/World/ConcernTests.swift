@@ -6,7 +6,7 @@ import Synchronization
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Each kind of concern is followed to all places where people look: `status`, the log, the metrics and the alerts.
 @Suite struct ConcernTests {

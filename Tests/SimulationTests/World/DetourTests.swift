@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// A firewall between two nodes that lets datagrams through: both live, and have no link.
 @Suite struct DetourTests {

@@ -4,7 +4,7 @@ import ApusPrimitives
 import Glibc
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 @Suite struct DiskTests {
     private func disk(_ seed: UInt64) -> VirtualDisk { VirtualDisk(settings: DiskSettings(), seed: seed) }

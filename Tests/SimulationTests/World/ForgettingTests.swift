@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Names that nobody uses any more.
 @Suite struct ForgettingTests {

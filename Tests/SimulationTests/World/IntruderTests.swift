@@ -2,7 +2,7 @@ import ApusPrimitives
 import Synchronization
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 @Suite struct IntruderTests {
     @Test func who_is_no_member_cannot_tell_a_node_to_leave() {

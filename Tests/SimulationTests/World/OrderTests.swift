@@ -4,7 +4,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// One order over all owners, for workers at any node.
 @Suite struct OrderTests {

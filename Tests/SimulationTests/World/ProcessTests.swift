@@ -2,7 +2,7 @@ import ApusEventLoop
 import ApusPrimitives
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// What a test of one process needs. `@unchecked`: only touched by the thread of the test.
 final class Bench: @unchecked Sendable {

@@ -6,7 +6,7 @@ import Synchronization
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Questions between nodes, as `NodeContext.call` asks them.
 @Suite struct QuestionTests {

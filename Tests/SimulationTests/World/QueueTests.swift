@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Queues whose settings bind all nodes.
 @Suite struct QueueTests {
@@ -54,7 +54,7 @@ import Testing
         return (outcomes ?? []).compactMap { if case .accepted(let task) = $0 { task.id } else { nil } }
     }
 
-    private static func runs(_ colony: Colony, of ids: [TaskID]) -> [ApusSimulation.Observations.Run] {
+    private static func runs(_ colony: Colony, of ids: [TaskID]) -> [ApusSimulator.Observations.Run] {
         let wanted = Set(ids)
         return colony.world.observations.runs.filter { wanted.contains($0.task) }
     }

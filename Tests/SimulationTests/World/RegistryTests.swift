@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusRegistry
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 private final class Shop: @unchecked Sendable {
     let timeline: Timeline

@@ -4,7 +4,7 @@ import ApusService
 import ApusViews
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Nodes that come back where others have gone on, and a registry that has forgotten who runs.
 @Suite struct ReplacementTests {

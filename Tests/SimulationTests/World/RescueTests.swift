@@ -5,7 +5,7 @@ import ApusViews
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Tasks of which no copy is left that a view lists, or that a view has never known: other nodes may still have them.
 @Suite struct RescueTests {

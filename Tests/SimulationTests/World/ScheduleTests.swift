@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Schedules of real nodes on a virtual clock: what a cluster makes up for that was away, and what follows a home.
 @Suite struct ScheduleTests {

@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Settings of the cluster, changed from any node.
 @Suite struct SettingsTests {

@@ -5,13 +5,14 @@ import Testing
 /// the seed, and not all of it is noticed when it happens.
 @Suite struct SourceTests {
     private static let folders = [
-        "Primitives", "Membership", "Views", "TaskLedger", "WorkStealing", "Wire", "Journal", "Service", "Past", "Node",
+        "Core", "IO/Journal", "Server/Service", "Server/Node",
     ]
     /// What stands on real parts, or tells of the real process, and is not simulated.
     private static let exempt = [
-        "Node/Node.swift", "Node/Metering/ProcessFigures.swift", "Journal/DiskVolume.swift",
-        "Service/SharedLogLevel.swift", "Node/Storage/WorkFiles.swift", "Node/Past/PastPlatform.swift",
-        "Node/Suspects/BegunPage.swift",
+        "Server/Node/Node.swift", "Server/Node/Metering/ProcessFigures.swift", "IO/Journal/DiskVolume.swift",
+        "Server/Service/SharedLogLevel.swift", "Server/Node/Storage/WorkFiles.swift",
+        "Server/Node/Past/PastPlatform.swift",
+        "Server/Node/Suspects/BegunPage.swift",
     ]
 
     /// A word, and what to use instead.

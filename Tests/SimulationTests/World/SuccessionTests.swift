@@ -5,7 +5,7 @@ import ApusViews
 import Testing
 
 @testable import ApusNodeCore
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Nodes that start again and again with empty disks, while dead letters and delayed tasks stay.
 @Suite struct SuccessionTests {

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Dead letters, changes and histories, asked of nodes that do not own the tasks.
 @Suite struct TaskChangeTests {

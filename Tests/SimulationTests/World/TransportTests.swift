@@ -3,7 +3,7 @@ import ApusPrimitives
 import Testing
 
 @testable import ApusPeers
-@testable import ApusSimulation
+@testable import ApusSimulator
 
 /// Two or three processes with transports, and what they were told.
 private final class Wires: @unchecked Sendable {

@@ -4,7 +4,7 @@ import ApusPrimitives
 import ApusService
 import Testing
 
-@testable import ApusSimulation
+@testable import ApusSimulator
 @testable import ApusTaskLedger
 
 /// Ordinary use for a year, with names that come and go: what a node keeps at its end is what it kept after the first day.

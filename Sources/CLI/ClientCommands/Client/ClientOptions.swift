@@ -1,0 +1,68 @@
+import ArgumentParser
+import Foundation
+
+/// The options of every client command: which cluster to use, and the output format.
+struct ChangeOptions: ParsableArguments {
+    @Flag(help: "Print the output and any error as JSON.")
+    var json = false
+
+    @OptionGroup var cluster: ClientOptions
+
+    /// - Parameter sentence: for people.
+    func say(_ answer: ClusterClient.Answer, _ sentence: @autoclosure () -> String) {
+        say(answer, lines: json ? [] : [sentence()].filter { !$0.isEmpty })
+    }
+
+    func say(_ answer: ClusterClient.Answer, lines: [String]) {
+        guard json else { return ApusClientCommands.say(lines) }
+        if !answer.body.isEmpty { ApusClientCommands.say(json: answer.body) }
+    }
+}
+
+/// Which cluster a client verb asks: the one at `--node`, else at `APUS_URL`, else the local one.
+struct ClientOptions: ParsableArguments {
+    @Option(
+        name: .long,
+        help: ArgumentHelp(
+            "The URL of any node, or several URLs separated by commas. (default: APUS_URL, or the local cluster)",
+            valueName: "url"))
+    var node: String?
+
+    @Flag(help: "Allow sending the API token to other machines over unencrypted HTTP.")
+    var insecure = false
+
+    func client() throws -> ClusterClient {
+        let credentials = try Credentials(ProcessInfo.processInfo.environment, isInsecure: insecure)
+        credentials.use()
+        if let url = node ?? ProcessInfo.processInfo.environment["APUS_URL"], !url.isEmpty {
+            // As the libraries have it: several are separated by commas.
+            let nodes = try url.split { $0 == "," || $0.isWhitespace }.map { try Self.normalized(String($0)) }
+            try credentials.check(nodes)
+            return ClusterClient(nodes: nodes)
+        }
+        return try Self.localClient()
+    }
+
+    /// The same, for a verb that goes on while nodes come and go.
+    func watchClient() throws -> WatchClient {
+        guard isLocal else { return WatchClient(try client()) }
+        return WatchClient(try client(), refresh: { try Self.localClient() })
+    }
+
+    private static func localClient() throws -> ClusterClient {
+        // The port of a node that does not run may have been taken by another cluster.
+        let running = try ClusterFolder().require().nodes.filter { $0.process?.isAlive == true }
+        return ClusterClient(nodes: running.map(\.url))
+    }
+
+    var isLocal: Bool { node == nil && (ProcessInfo.processInfo.environment["APUS_URL"] ?? "").isEmpty }
+
+    /// `host:port` is read as `http://host:port`; a slash at the end is dropped.
+    static func normalized(_ text: String) throws -> String {
+        let url = text.contains("://") ? text : "http://" + text
+        guard let parts = URLComponents(string: url), parts.scheme == "http" || parts.scheme == "https",
+            let host = parts.host, !host.isEmpty, parts.path.isEmpty || parts.path == "/", parts.query == nil
+        else { throw CommandFailure("`\(text)` is not a valid node URL; expected http://HOST:PORT", code: 2) }
+        return url.hasSuffix("/") ? String(url.dropLast()) : url
+    }
+}

@@ -1,0 +1,55 @@
+import ArgumentParser
+
+/// The `--json` flag of the commands that manage the local cluster.
+struct LocalOutput: ParsableArguments {
+    @Flag(help: "Print the result as JSON.")
+    var json = false
+
+    /// Prints a line for people. With `--json` it is left out, so that standard output holds a single document.
+    func say(_ line: String) { if !json { ApusClientCommands.say(line) } }
+
+    /// Prints the sentence, or with `--json` the state of the node.
+    func report(_ node: ClusterState.Node, _ sentence: String) throws {
+        if json { try ApusClientCommands.say(encoding: LocalNodeDocument(node)) } else { ApusClientCommands.say(sentence) }
+    }
+}
+
+/// The `--json` output of `kill`, `pause`, `resume` and `restart`.
+struct LocalNodeDocument: Encodable {
+    var name: String
+    var url: String
+    /// `running`, `paused`, `killed`, `stopped` or `exited`.
+    var state: String
+    var pid: Int32?
+
+    init(_ node: ClusterState.Node) {
+        name = node.name
+        url = node.url
+        pid = node.process?.pid
+        switch (node.condition, node.lastAction?.kind) {
+        // SIGSTOP takes effect asynchronously, so a node that was just paused may still appear to run.
+        case (.running, .paused), (.paused, _): state = "paused"
+        case (.running, _): state = "running"
+        case (.killed, _): state = "killed"
+        case (.stopped, _): state = "stopped"
+        case (.ended, _): state = "exited"
+        }
+    }
+}
+
+/// The `--json` output of `up` and `down`.
+struct LocalClusterDocument: Encodable {
+    /// Nil if no cluster was ever started in the directory.
+    var name: String?
+    var directory: String
+    var nodes: [LocalNodeDocument]
+    /// Nil unless Redis is running.
+    var redisPort: UInt16?
+
+    init(_ state: ClusterState?, in home: ClusterFolder) {
+        name = state?.cluster
+        directory = home.path
+        nodes = (state?.nodes ?? []).map(LocalNodeDocument.init)
+        redisPort = state?.redis?.process?.isAlive == true ? state?.redis?.port : nil
+    }
+}

@@ -1,0 +1,240 @@
+import ApusAPIModel
+import ApusPrimitives
+import Foundation
+
+/// What `top` has to show.
+struct TopData {
+    var history = TopHistory()
+    /// Of the page that lists tasks; nil: they are not here yet.
+    var tasks: [TopTask]?
+    /// Of the page of one task.
+    var details: [String]?
+    /// Why there is nothing newer.
+    var problem: String?
+    /// Of the same clock as the moments.
+    var now = 0.0
+    /// Seconds since 1970.
+    var date = 0.0
+}
+
+/// Draws `top`: exactly as many lines as the screen has.
+struct TopScreen {
+    let data: TopData
+    let terminal: Terminal
+
+    private var width: Int { max(1, (terminal.columns ?? 80) - 1) }
+    private var height: Int { max(8, terminal.rows ?? 24) }
+
+    /// Older data looks old.
+    private static let staleAfter = 5.0
+    /// For the mark and the pointer before each row.
+    private static let gutter = 2
+
+    mutating func lines(_ state: inout TopState) -> [String] {
+        var lines = head(state)
+        let bottom = foot(state)
+        switch state.layer.page {
+        case .table(let grouping):
+            state.pausedQueues = Set((data.history.last?.queues ?? []).filter(\.settings.isPaused).map(\.name))
+            lines += table(TopTable(data.history, by: grouping), &state, room: height - lines.count - 1)
+        case .tasks(let scope):
+            let table = TopTable(data.tasks ?? [], of: scope, now: data.date)
+            lines += self.table(table, &state, room: height - lines.count - 1)
+        case .task: lines += text(data.details ?? ["Loading..."], &state, room: height - lines.count - 1)
+        case .keys: lines += text(Self.keys(state.mayWrite), &state, room: height - lines.count - 1)
+        }
+        lines = Array(lines.prefix(height - 1))
+        lines += Array(repeating: "", count: height - 1 - lines.count)
+        return (lines + [bottom]).map { ScreenText.clipped($0, to: width) }
+    }
+
+    // MARK: Around the table
+
+    private var age: Double? { data.history.last.map { data.now - $0.at } }
+
+    /// The cluster in a line, its nodes in another, and where one is.
+    private func head(_ state: TopState) -> [String] {
+        [summary(state), nodes(), tabs(state), ""]
+    }
+
+    private func summary(_ state: TopState) -> String {
+        guard let moment = data.history.last else { return data.problem ?? "Connecting to the cluster..." }
+        let cluster = moment.cluster
+        let alive = cluster.members.count { $0.state == "alive" }
+        let total = cluster.members.count { $0.state != "left" }
+        var parts = [
+            terminal.paint(cluster.name, .bold), terminal.paint(cluster.status, cluster.isHealthy ? .green : .yellow),
+        ]
+        // Before the figures, which they qualify.
+        if state.isPaused { parts.append(terminal.paint("frozen", .yellow)) }
+        if let age, age > 2, !state.isPaused { parts.append(terminal.paint("updated \(brief(age)) ago", .red)) }
+        parts += ["\(alive)/\(total) nodes", "\(moment.workers.busy)/\(moment.workers.slots) slots"]
+        if let rate = data.history.completionRate {
+            parts.append("\(String(format: rate < 9.95 ? "%.1f" : "%.0f", rate)) tasks/s")
+        }
+        if let wait = LongestWait(moment.queues) {
+            parts.append("max wait \(brief(wait.seconds)) (\(wait.isPaused ? "paused" : clipped(wait.queue, 24)))")
+        }
+        return parts.joined(separator: "  ")
+    }
+
+    /// Those that need attention first, then as many as there is room for.
+    private func nodes() -> String {
+        let members = (data.history.last?.cluster.members ?? []).filter { $0.state != "left" }
+        let sorted = members.filter { $0.state != "alive" } + members.filter { $0.state == "alive" }
+        var text = ""
+        for (place, member) in sorted.enumerated() {
+            let (word, colour) = member.condition
+            var next = member.name
+            if member.state == "alive" {
+                if word != "alive" { next += " " + terminal.paint(word, colour) }
+                let count = "\(member.busy.map(String.init) ?? "?")/\(member.slots)"
+                let shapes = member.slots <= 8 ? member.busy : nil
+                let slots = shapes.map { TopTable.slots($0, of: member.slots, width: 8) } ?? count
+                next += " " + terminal.paint(slots, .cyan)
+            } else {
+                let seconds = data.date - Double(member.since.milliseconds) / 1000
+                next += " " + terminal.paint("\(word) \(ApusClientCommands.age(seconds))", colour)
+            }
+            let rest = sorted.count - place
+            if ScreenText.width(text) + ScreenText.width(next) + 14 > width, rest > 1 {
+                return text + "and \(rest) more"
+            }
+            text += next + "  "
+        }
+        return text
+    }
+
+    private func tabs(_ state: TopState) -> String {
+        let failed = data.history.last?.cluster.deadLetters.count ?? 0
+        let tabs: [(String, TopState.Page)] = [
+            ("1:types", .table(.type)), ("2:queues", .table(.queue)), ("3:nodes", .table(.node)),
+            ("4:failed" + (failed > 0 ? " (\(compact(failed)))" : ""), .tasks(.failed)),
+        ]
+        var text = tabs.map { name, page in
+            let isHere = state.layers[0].page == page
+            // Without colours, brackets tell.
+            return isHere ? terminal.paint(terminal.isColoured ? " \(name) " : "[\(name)]", .reversed) : " \(name) "
+        }.joined(separator: " ")
+        for layer in state.layers.dropFirst() {
+            switch layer.page {
+            case .tasks(let scope): text += " › " + printable(scope.title, lineEnd: " ")
+            case .task: text += " › task"
+            case .keys: text += " › help"
+            case .table: break
+            }
+        }
+        return text
+    }
+
+    private func foot(_ state: TopState) -> String {
+        if let question = state.question {
+            return terminal.paint(printable(question.question, lineEnd: " ") + " [y/N]", .yellow)
+        }
+        if state.isTyping { return "/" + state.layer.filter + "▏  Enter apply  Esc clear" }
+        if let message = state.message { return terminal.paint(printable(message, lineEnd: " "), .yellow) }
+        if let problem = data.problem, data.history.last != nil {
+            return terminal.paint(printable(problem, lineEnd: " "), .red)
+        }
+        var hints: [String] = []
+        if !state.layer.filter.isEmpty { hints.append("filter \"\(state.layer.filter)\" (Esc clears)") }
+        if state.layer.list.isFollowing { hints.append("following") }
+        let leave = state.layers.count > 1 ? "q back" : "q quit"
+        switch state.layer.page {
+        case .table(.queue) where state.mayWrite:
+            hints.append("↑↓ select  Enter tasks  P pause/resume  / filter  < > sort  ? help  \(leave)")
+        case .table: hints.append("↑↓ select  Enter tasks  / filter  < > sort  I reverse  p freeze  ? help  \(leave)")
+        case .tasks:
+            let changes = state.mayWrite ? "r retry  c cancel" : "/ filter"
+            hints.append("↑↓ select  Enter details  Space mark  \(changes)  ? help  \(leave)")
+        case .task: hints.append("↑↓ scroll  \(state.mayWrite ? "r retry  c cancel  " : "")\(leave)")
+        case .keys: hints.append("↑↓ scroll  \(leave)")
+        }
+        return terminal.paint(hints.joined(separator: "  "), .grey)
+    }
+
+    // MARK: The rest
+
+    /// - Parameter room: lines, with that of the titles.
+    private func table(_ table: TopTable, _ state: inout TopState, room: Int) -> [String] {
+        var table = table
+        let isEmpty = table.rows.isEmpty
+        table.filter(state.layer.filter)
+        state.height = room - 1
+        (state.columns, state.standardOrder) = (table.columns.count, table.standardOrder)
+        let sorting = state.sorting
+        let names = table.order(by: sorting.column, isReversed: sorting.isReversed)
+        let order = TopOrder(sorting: sorting, filter: state.layer.filter)
+        state.layer.list.renew(names, at: data.now, isNew: order != state.layer.drawn)
+        state.layer.drawn = order
+        state.layer.list.show(height: state.height)
+        let list = state.layer.list
+        let layout = table.layout(width: max(1, width - Self.gutter))
+        let rows = Dictionary(table.rows.map { ($0.name, $0) }) { first, _ in first }
+        let isStale = age ?? 0 > Self.staleAfter && !state.isPaused
+        let plain = Terminal(isColoured: false, isInteractive: terminal.isInteractive)
+        var lines = [
+            "  " + table.titles(layout, sorted: sorting.column, isReversed: sorting.isReversed, terminal: terminal)
+        ]
+        for name in list.visible(height: state.height) {
+            guard let row = rows[name] else { continue }
+            let isSelected = name == list.selected
+            let gutter = (list.marked.contains(name) ? "*" : " ") + (isSelected ? "›" : " ")
+            if isSelected {
+                lines.append(terminal.paint(gutter + table.line(row, layout, terminal: plain), .reversed))
+            } else if isStale {
+                lines.append(terminal.paint(gutter + table.line(row, layout, terminal: plain), .grey))
+            } else {
+                lines.append(gutter + table.line(row, layout, terminal: terminal))
+            }
+        }
+        if table.rows.isEmpty, data.history.last != nil {
+            lines.append("  " + (isEmpty ? nothing(state.layer.page) : "No rows match \"\(state.layer.filter)\"."))
+        }
+        return lines
+    }
+
+    private func nothing(_ page: TopState.Page) -> String {
+        switch page {
+        case .table: "No activity in the last minute."
+        case .tasks where data.tasks == nil: "Loading..."
+        case .tasks(.failed): "No failed tasks."
+        default: "No tasks."
+        }
+    }
+
+    private func text(_ lines: [String], _ state: inout TopState, room: Int) -> [String] {
+        let lines = lines.flatMap { ScreenText.folded($0, to: width) }
+        state.height = room
+        state.layer.scroll = min(state.layer.scroll, max(0, lines.count - room))
+        return Array(lines.dropFirst(state.layer.scroll).prefix(room))
+    }
+
+    static func keys(_ mayWrite: Bool) -> [String] {
+        [
+            "1 2 3 4     Show types, queues, nodes or failed tasks (also t u n f, Tab)",
+            "↑ ↓ j k     Select a row (also PgUp, PgDn, Home, End); Esc deselects",
+            "Enter →     List the row's tasks, or show a task's details and events",
+            "q Esc ←     Go back; q quits from the top level",
+            "< >         Change the sort column",
+            "I           Reverse the sort order",
+            "/           Filter rows by text; Esc clears the filter",
+            "Space       Mark or unmark a row",
+            "F           Follow the selected row as the table is re-sorted",
+            "p           Freeze or unfreeze the display",
+        ]
+            + (mayWrite
+                ? [
+                    "", "P           Pause or resume the selected queue",
+                    "r           Retry the selected or marked tasks",
+                    "c           Cancel the selected or marked tasks",
+                ] : ["", "Start with --write to pause queues and to retry or cancel tasks."])
+            + [
+                "", "P95 WAIT    p95 wait time before a task started, over the last minute",
+                "P95 RUN     p95 run time per attempt, over the last minute",
+                "MAX WAIT    How long the oldest ready task has been waiting",
+                "SLOT TIME   This task type's share of the total run time of all tasks",
+                "IN/S OUT/S  Tasks arriving and finishing per second",
+            ]
+    }
+}

@@ -1,0 +1,61 @@
+import ApusClientCommands
+import ApusNodeCore
+import ApusPrimitives
+import Dispatch
+import Glibc
+import Logging
+
+extension Seed {
+    /// Asks the resolver, and blocks meanwhile.
+    init(resolving name: Address) {
+        self.init(name: name, addresses: numericHosts(of: name.host).map { Address(host: $0, port: name.port) })
+    }
+}
+
+/// Looks names of seeds up until the node has joined: an orchestrator gives a name to a node only once that has begun to run.
+struct SeedWatch {
+    let node: Node
+    let logger: Logger
+
+    private static let interval = Duration.seconds(1)
+
+    func run(after first: [Seed]) async {
+        guard first.contains(where: { !isNumericHost($0.name.host) }) else { return }
+        for seed in first where seed.addresses.isEmpty {
+            logger.warning("cannot resolve seed \(seed.name) yet; retrying")
+        }
+        var known = first
+        while !Task.isCancelled, await node.service.unreadiness() != nil {
+            do { try await Task.sleep(for: Self.interval) } catch { return }
+            let found = await withCheckedContinuation { continuation in
+                DispatchQueue.global().async {
+                    continuation.resume(returning: first.map { Seed(resolving: $0.name) })
+                }
+            }
+            guard found != known else { continue }
+            known = found
+            node.setSeeds(found)
+        }
+    }
+}
+
+/// Empty if the name is not known.
+private func numericHosts(of name: String) -> [String] {
+    if isNumericHost(name) { return [name] }
+    var hints = addrinfo()
+    hints.ai_socktype = Int32(SOCK_DGRAM.rawValue)
+    var list: UnsafeMutablePointer<addrinfo>?
+    guard getaddrinfo(name, nil, &hints, &list) == 0 else { return [] }
+    defer { freeaddrinfo(list) }
+    var hosts: [String] = []
+    var next = list
+    while let entry = next?.pointee {
+        next = entry.ai_next
+        var text = [CChar](repeating: 0, count: Int(NI_MAXHOST))
+        let code = getnameinfo(
+            entry.ai_addr, entry.ai_addrlen, &text, socklen_t(text.count), nil, 0, NI_NUMERICHOST)
+        let host = String(decoding: text.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
+        if code == 0, !hosts.contains(host) { hosts.append(host) }
+    }
+    return hosts
+}

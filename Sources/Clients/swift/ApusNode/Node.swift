@@ -1,0 +1,166 @@
+public import Apus
+import ApusEventLoop
+import ApusHTTPAPI
+import ApusNodeCore
+import ApusPrimitives
+import ApusRegistry
+import ApusSecurity
+import ApusTaskExecution
+import Dispatch
+import Foundation
+public import Logging
+
+/// A cluster node embedded in your own program, so that the instances of a service form a task queue without a separate
+/// server.
+///
+///     let node = try Node(.fromEnvironment(), handlers: handlers)
+///     try await node.runUntilSignal()
+///
+/// A handler that crashes also crashes the node, and the node's running tasks restart on other nodes. Prefer a `Worker`
+/// for code that calls C libraries or uses a lot of memory.
+///
+/// The `run()` method satisfies the `Service` protocol of Swift Service Lifecycle.
+public final class Node: Sendable {
+    private let core: ApusNodeCore.Node
+    private let server: APIServer
+    private let gate: TokenGate
+    private let logger: Logger
+    /// Nil: there is no key, or no file to read it from again.
+    private let keyFile: String?
+    /// A client that calls this node directly, without a network connection.
+    public let client: Client
+
+    /// How long a node that leaves waits for what runs, and for its tasks to be taken over.
+    private static let leavePatience = Duration.seconds(25)
+
+    /// Creates a node and locks its data directory. The node does not listen until you call `run()`.
+    ///
+    /// - Parameters:
+    ///   - options: The node's settings.
+    ///   - handlers: The handlers that this node runs. The node also accepts tasks of any type that another node or
+    ///     worker serves.
+    ///   - logger: The logger for the node and its handlers.
+    /// - Throws: `InvalidOption`, or an error from opening the data directory.
+    public init(_ options: NodeOptions, handlers: Handlers, logger: Logger = Logger(label: "apus.node")) throws {
+        let configuration = try NodeConfiguration(options)
+        let registry = try options.redis.map { text in
+            do throws(RedisURL.Invalid) { return try RedisURL(text) } catch {
+                throw InvalidOption(description: "redis: \(error)")
+            }
+        }
+        let sites = try options.publicURLs.map { text in
+            guard let site = WebSite(text) else {
+                throw InvalidOption(description: "publicURLs: expected http://HOST or https://HOST, got \"\(text)\"")
+            }
+            return site
+        }
+        let (direct, nested) = (DirectCluster(), NestedWorkflowHandler())
+        core = try ApusNodeCore.Node(
+            configuration, registry: registry,
+            handlers: handlers.taskTypes.map { type -> any TaskHandler in
+                HandlerAdapter(taskType: type, handlers: handlers, cluster: direct, logger: logger)
+            } + [nested],
+            logger: logger)
+        direct.open(DirectAPI(service: core.service, logger: logger))
+        nested.open(DirectAPI(service: core.service, logger: logger))
+        client = Client(cluster: direct)
+        gate = TokenGate(
+            core.service, addresses: [configuration.http, configuration.peer, configuration.gossip],
+            isAlwaysRequired: options.requiresTokens)
+        gate.setRootTokens(configuration.keys?.rootTokens ?? [])
+        server = APIServer(
+            service: core.service, address: configuration.http, on: core.clients, scheduler: core.scheduler,
+            sites: sites, gate: gate, logger: logger)
+        self.logger = logger
+        keyFile = options.clusterKey.flatMap { KeyRing.isKey($0) ? nil : $0 }
+    }
+
+    /// Runs the node until the calling Swift task is cancelled. The node then stops accepting tasks, hands its tasks
+    /// over to other nodes, and leaves the cluster.
+    ///
+    /// - Throws: An error if the node cannot listen on its addresses or fails while running.
+    public func run() async throws {
+        try await core.start { [server] in _ = try await server.start() }
+        // Not at SIGHUP, as `apus node` does: signals belong to the program.
+        let keys = DispatchSource.makeTimerSource(queue: DispatchQueue(label: "apus.keys"))
+        keys.setEventHandler { [core, gate, keyFile] in
+            guard let keyFile else { return }
+            let keys = Result { () throws(KeyRing.Invalid) in try KeyRing.read(setting: keyFile) }
+            if case .success(let ring) = keys { gate.setRootTokens(ring.rootTokens) }
+            core.setKeys(keys)
+        }
+        keys.schedule(deadline: .now() + 10, repeating: 10)
+        keys.resume()
+        defer { keys.cancel() }
+        let reason = await withTaskCancellationHandler {
+            await core.failure()
+        } onCancel: {
+            core.stopWaiting()
+        }
+        guard core.breakdown == nil else {
+            // Its journal is not to be trusted any more: nothing is handed over. A disk that hangs must not hold up the program.
+            Task { [server, core] in
+                await server.shutdown()
+                await core.stop()
+            }
+            throw InvalidOption(description: "node \(core.name) stopped after a fatal error: \(reason)")
+        }
+        let leaving = Task { [core] in await core.leave(within: Self.leavePatience) }
+        await leaving.value
+        await Task { [server, core] in
+            await server.shutdown()
+            await core.stop()
+        }.value
+    }
+
+    /// Runs the node until SIGTERM or SIGINT, and then shuts down gracefully.
+    public func runUntilSignal() async throws {
+        let running = Task { try await run() }
+        let sources = [SIGTERM, SIGINT].map { number in
+            signal(number, SIG_IGN)
+            let source = DispatchSource.makeSignalSource(signal: number)
+            source.setEventHandler { running.cancel() }
+            source.resume()
+            return source
+        }
+        try await running.value
+        for source in sources { source.cancel() }
+    }
+}
+
+extension NodeConfiguration {
+    fileprivate init(_ options: NodeOptions) throws {
+        func address(_ text: String, _ name: String) throws -> Address {
+            guard let address = Address(text), address.port > 0 else {
+                throw InvalidOption(description: "\(name): expected HOST:PORT, got \"\(text)\"")
+            }
+            return address
+        }
+        guard let name = NodeName(options.name) else {
+            throw InvalidOption(description: "name: \"\(options.name)\" does not match [a-z0-9][a-z0-9._-]{0,62}")
+        }
+        guard (1...Limits.nameBytes).contains(options.cluster.utf8.count) else {
+            throw InvalidOption(
+                description:
+                    "cluster: the name must be 1 to \(Limits.nameBytes) bytes long, got \(options.cluster.utf8.count)")
+        }
+        let slots = options.slots ?? 2 * Processors.available
+        guard Limits.slots.contains(slots) else {
+            throw InvalidOption(
+                description:
+                    "slots: must be between \(Limits.slots.lowerBound) and \(Limits.slots.upperBound), got \(slots)")
+        }
+        let peer = try address(options.peer, "peer")
+        let data = options.data ?? "apus-data/\(name)"
+        self.init(
+            name: name, cluster: options.cluster, http: try address(options.http, "http"), peer: peer, gossip: peer,
+            advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
+            seeds: try options.seeds.map { Seed(try address($0, "seeds")) }, slots: slots, maxQueued: 1_000_000)
+        isOpen = options.isTrustedNetwork
+        alwaysRequiresTokens = options.requiresTokens
+        guard let setting = options.clusterKey else { return }
+        do throws(KeyRing.Invalid) { keys = try KeyRing.read(setting: setting) } catch {
+            throw InvalidOption(description: "clusterKey: the key file \(error)")
+        }
+    }
+}

@@ -1,0 +1,134 @@
+import ApusSimulator
+import ArgumentParser
+import Foundation
+
+/// The simulator's command line. See `scripts/simulate`, which builds it.
+@main
+struct Simulate: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "scripts/simulate",
+        abstract: "Run whole clusters in one process, on a virtual clock, with faults chosen by a seed.",
+        discussion: """
+            Each seed determines one run: a cluster of 2 to 7 nodes works for several minutes of virtual time \
+            while processes are killed and paused, networks are partitioned, disks fail and clocks jump. Then all \
+            faults are healed, and the cluster must recover. Invariants are checked throughout. A failure prints \
+            its seed, its parameters, the minimal set of faults that causes it, and the command that reproduces \
+            it.\n\nYou can override any randomized parameter, as in nodes=3 sync=never crash=0. `--options` lists \
+            the parameters.\n\nThe exit code is 0 if no invariant was violated, and 1 otherwise.
+            """)
+
+    @Option(help: "The number of seeds.")
+    var seeds = 100
+
+    @Option(help: "The first seed.")
+    var from: UInt64 = 1
+
+    @Option(help: "Run only this seed.")
+    var seed: UInt64?
+
+    @Flag(help: "Print every event. Requires --seed.")
+    var trace = false
+
+    @Option(help: "Virtual minutes per run. The default is 6.")
+    var minutes: Double?
+
+    @Option(help: "The number of parallel runs. The default is one per CPU core.")
+    var jobs: Int?
+
+    @Flag(help: "Inject known bugs one at a time, and fail unless each is found. Requires a build that contains them.")
+    var mutants = false
+
+    @Option(help: "With --mutants, inject only these bugs (comma-separated).")
+    var only: String?
+
+    @Flag(help: "Do not minimize failing runs.")
+    var noShrink = false
+
+    @Option(help: "Stop after this many failing seeds.")
+    var maxFailures = 5
+
+    @Flag(help: "List the randomized parameters.")
+    var options = false
+
+    @Flag(help: "Measure failure detection instead: false positives, and the time until all nodes detect a failure.")
+    var membership = false
+
+    @Flag(help: "Compare random client actions with the reference model of tasks and workflows instead. Uses one core.")
+    var model = false
+
+    @Flag(help: .hidden)
+    var worker = false
+
+    @Argument(help: "Parameters to override, as name=value.")
+    var settings: [String] = []
+
+    mutating func validate() throws {
+        guard seeds > 0 else { throw ValidationError("--seeds must be at least 1") }
+        guard jobs ?? 1 > 0 else { throw ValidationError("--jobs must be at least 1") }
+        guard !trace || seed != nil else {
+            throw ValidationError("--trace requires --seed")
+        }
+        if let minutes {
+            guard minutes >= 0.4, minutes <= 600 else { throw ValidationError("--minutes must be between 0.4 and 600") }
+            settings.append("seconds=\(Int(minutes * 60))")
+        }
+        do {
+            _ = try PlanSettings(settings)
+        } catch {
+            throw ValidationError("\(error); --options lists the parameters")
+        }
+        guard mutants, !worker, !model else { return }
+        if SimulationRequest.bugs.isEmpty {
+            throw ValidationError("--mutants requires a build with planted bugs; use scripts/simulate to create one")
+        }
+        if let unknown = wanted.first(where: { !SimulationRequest.bugs.contains($0) }) {
+            throw ValidationError(
+                "--only: unknown bug \"\(unknown)\"; choose from " + SimulationRequest.bugs.joined(separator: ", "))
+        }
+    }
+
+    /// The bugs to plant.
+    private var wanted: [String] { only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs }
+
+    private func findBugs(withModelSeeds seeds: [UInt64]) throws {
+        var areAllFound = !ModelRun.bugs.isEmpty
+        for bug in ModelRun.bugs {
+            ModelRun.plant(bug)
+            let failure = seeds.lazy.compactMap(ModelRun.failure).first
+            print("\(bug): \(failure?.prefix { $0 != "\n" } ?? "NOT FOUND")")
+            areAllFound = areAllFound && failure != nil
+        }
+        guard areAllFound else { throw ExitCode(1) }
+    }
+
+    private func runModel() throws {
+        let all = seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 }
+        if mutants { return try findBugs(withModelSeeds: all) }
+        var failures = 0
+        for seed in all where failures < maxFailures {
+            guard let failure = ModelRun.failure(seed: seed) else { continue }
+            print(failure)
+            failures += 1
+        }
+        guard failures == 0 else { throw ExitCode(1) }
+        print("\(all.count) seeds agree with the model")
+    }
+
+    func run() throws {
+        if worker { return try Worker.serve() }
+        if options { return print(Texts.options) }
+        if membership { return MembershipTable().print() }
+        if model { return try runModel() }
+        let crew = Crew(jobs: jobs ?? ProcessInfo.processInfo.activeProcessorCount)
+        defer { crew.dismiss() }
+        let isFine: Bool
+        if mutants {
+            isFine = MutantHunt(crew: crew, settings: settings, seeds: seeds, from: from).run(wanted)
+        } else {
+            var campaign = Campaign(
+                crew: crew, settings: settings, isShrinking: !noShrink, maxFailures: maxFailures, isTraced: trace)
+            isFine = campaign.run(seed.map { [$0] } ?? (0..<UInt64(seeds)).map { from + $0 })
+        }
+        if !isFine { throw ExitCode(1) }
+    }
+}
