@@ -57,7 +57,7 @@ def catalogue(cluster):
 def plant_week(cluster):
     """`report` was slow for an hour of last night. `mail` fails and is slower since a deploy, 20 minutes ago."""
     sys.path.append(str(HERE.parent / "Python"))
-    from planted import plant
+    from history_fixtures import write_history
 
     now = int(time.time()) // 60 * 60
     # In the zone of the browser, which is that of this machine. This evening is slow, too: midnight may pass during the tests.
@@ -69,7 +69,7 @@ def plant_week(cluster):
         rows.append((at, "report", "reports", {"completed": count, "run": 12 if at >= night and time.localtime(at).tm_hour == 21 else 1}))
         rows.append((at, "backup", "reports", {"completed": count, "run": 40}))
         rows.append((at, "mail", "mail", {"completed": 6, "failed_attempts": 4, "run": 0.9} if at >= deploy else {"completed": count, "run": 0.2}))
-    plant(cluster.home / "node-1/data", "node-1", rows, deploys=[(deploy, "mailer 7", ["mail"])])
+    write_history(cluster.home / "node-1/data", "node-1", rows, deploys=[(deploy, "mailer 7", ["mail"])])
 
 
 def tab_to(page, words):

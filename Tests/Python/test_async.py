@@ -4,7 +4,7 @@ import json
 import socket
 import threading
 
-from test_answers import Stranger
+from test_client_responses import Stranger
 
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n"
 

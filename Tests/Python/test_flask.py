@@ -7,7 +7,7 @@ import flask
 import pytest
 from conftest import LIBRARY, until
 from flask_sqlalchemy import SQLAlchemy
-from test_program import serve  # noqa: F401
+from test_process_worker import serve  # noqa: F401
 
 sys.path.insert(0, str(LIBRARY.parent))
 import apus.flask

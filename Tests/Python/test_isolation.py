@@ -7,7 +7,7 @@ import threading
 
 import pytest
 from conftest import LIBRARY, until
-from test_program import serve  # noqa: F401
+from test_process_worker import serve  # noqa: F401
 
 sys.path.insert(0, str(LIBRARY.parent))
 import apus

@@ -10,7 +10,7 @@ import threading
 
 import pytest
 from conftest import until
-from test_program import serve  # noqa: F401
+from test_process_worker import serve  # noqa: F401
 
 TASKS = textwrap.dedent("""
     import logging, os, sys, time

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 from conftest import until
-from test_testing_both import apus, cluster, ended, node_of_module  # noqa: F401
+from test_testing_parity import apus, cluster, ended, node_of_module  # noqa: F401
 
 SHORT = 0.02
 

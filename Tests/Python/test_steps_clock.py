@@ -5,7 +5,7 @@ import collections
 import datetime
 
 import pytest
-from test_testing_both import Cluster, apus
+from test_testing_parity import Cluster, apus
 
 WEEK = datetime.timedelta(weeks=1)
 LARGE = "x" * 5000

@@ -11,8 +11,8 @@ import threading
 import pytest
 from clusters import Nodes
 from conftest import free_port, until
-from test_program import serve  # noqa: F401
-from test_testing_both import apus
+from test_process_worker import serve  # noqa: F401
+from test_testing_parity import apus
 from test_tokens import token  # noqa: F401
 
 TASKS = """

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from conftest import free_port
-from test_testing_both import Cluster, apus
+from test_testing_parity import Cluster, apus
 
 
 @pytest.fixture

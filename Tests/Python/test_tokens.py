@@ -1,7 +1,7 @@
 """Clients and workers at a node that is sent tokens: it checks each one, also where it needs none."""
 
 import pytest
-from test_program import Worker
+from test_process_worker import Worker
 
 TASKS = """
     import apus

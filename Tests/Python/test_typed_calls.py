@@ -4,7 +4,7 @@ import json
 import signal
 
 from conftest import until
-from test_answers import Handler, Stranger
+from test_client_responses import Handler, Stranger
 
 SHOP = """
     import dataclasses, datetime, decimal, os, pathlib, sys, time

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from conftest import LIBRARY
-from test_answers import Handler, Stranger
+from test_client_responses import Handler, Stranger
 
 SHOP = """
 import datetime

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 from conftest import Program, until
-from test_program import Worker, serve  # noqa: F401
+from test_process_worker import Worker, serve  # noqa: F401
 
 KINDS = ["plain", "async", "decorated", "thread", "chunk", "async_chunk", "thread_chunk"]
 ASYNC_KINDS = {"async", "decorated", "async_chunk"}

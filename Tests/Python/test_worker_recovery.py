@@ -7,7 +7,7 @@ import signal
 
 import pytest
 from conftest import until
-from test_program import serve  # noqa: F401
+from test_process_worker import serve  # noqa: F401
 
 MAIN = """
     if __name__ == "__main__":

@@ -23,25 +23,26 @@ WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", 
 FIRST_TIER_SUITES = {"AnyNode", "Stealing", "Crash", "Restart", "CommandLineVerbs", "ReadmeCommands", "DocumentedLayout"}
 #: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
 SECOND_TIER_PYTHON = {
-    "test_outbox", "test_backup", "test_causes", "test_large_workflows", "test_packages", "test_past", "test_progress", "test_seeing", "test_tls",
-    "test_operations", "test_combinations", "test_outbox_drivers", "test_relay_database", "test_examples", "test_flask", "test_django_app",
-    "test_django_backend", "test_django_connections", "test_django_example", "test_django_test_cases", "test_declare_checks", "test_steps_crashes",
-    "test_testing_django", "test_gevent", "test_worker_recovery", "test_failover", "test_logging", "test_forward_proxy", "test_program_life",
+    "test_outbox", "test_backup", "test_error_causes", "test_large_workflows", "test_packages", "test_history", "test_checkpoint_recovery",
+    "test_observability", "test_tls", "test_operations", "test_combinations", "test_outbox_drivers", "test_relay_database", "test_examples",
+    "test_flask", "test_django_app", "test_django_backend", "test_django_connections", "test_django_example", "test_django_test_cases",
+    "test_declare_checks", "test_steps_crashes", "test_testing_django", "test_gevent", "test_worker_recovery", "test_failover", "test_logging",
+    "test_forward_proxy", "test_process_lifecycle",
 }
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
 #: The files of `Tests/Python` that also run under those versions.
 PORTABLE_PYTHON = (
-    "worker_matrix", "isolation", "logging", "released", "async", "hooks", "forks", "failures", "causes", "interrupting", "typed", "typed_calls",
-    "codec", "testing", "waiting_both", "round_trip", "task_definitions", "version_skew", "steps", "testing_async", "django_backend",
-    "timeouts", "connections",
+    "worker_matrix", "isolation", "logging", "released", "async", "hooks", "forks", "failure_reporting", "error_causes", "worker_interrupts", "typed",
+    "typed_calls", "codec", "testing", "waits_and_workflows", "round_trip", "task_definitions", "version_skew", "steps", "testing_async",
+    "django_backend", "timeouts", "connections",
 )
 PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Suites and files that assert how long something takes.
 TIMED = {"Stealing", "Crash", "CommandLineVerbs", "Partition", "Leave", "Browser", "test_stalled_disk", "test_failover"}
 #: `apus up --ports auto` takes the first free ports, which may belong to a killed node of another test.
 AUTO_PORTS = {
-    "CommandLineVerbs", "ReadmeCommands", "DocumentedCommands", "ClusterKeys", "test_backup", "test_seeing", "test_up_without_redis",
+    "CommandLineVerbs", "ReadmeCommands", "DocumentedCommands", "ClusterKeys", "test_backup", "test_observability", "test_up_without_redis",
     "test_proxies", "Browser",
 }
 #: Prefixes of the names of the steps that take longest.

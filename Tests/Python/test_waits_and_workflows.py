@@ -13,8 +13,8 @@ import uuid
 
 import pytest
 from conftest import until
-from test_program import serve  # noqa: F401
-from test_testing_both import apus, cluster, ended, node_of_module  # noqa: F401
+from test_process_worker import serve  # noqa: F401
+from test_testing_parity import apus, cluster, ended, node_of_module  # noqa: F401
 
 calls = []
 

@@ -6,7 +6,7 @@ import textwrap
 
 import pytest
 from conftest import Program
-from test_program import Worker
+from test_process_worker import Worker
 
 PAY = """\
     import json

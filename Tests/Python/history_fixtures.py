@@ -10,7 +10,7 @@ import struct
 COUNTS = ("accepted", "started", "completed", "failed", "cancelled", "expired", "failed_attempts", "timed_out", "cut_off", "waiting")
 
 
-def plant(data, node, rows, deploys=(), process=1):
+def write_history(data, node, rows, deploys=(), process=1):
     """Adds to the folder `data` of the node named `node`, which may run.
 
     rows: (seconds since 1970, task type, queue, figures). Figures are any of `COUNTS`; `wait` and `run`, the seconds of all its

@@ -14,10 +14,10 @@ import urllib.error
 import urllib.request
 
 import pytest
-import test_program
+import test_process_worker
 from conftest import LIBRARY, Node, free_port, until
 
-serve = test_program.serve
+serve = test_process_worker.serve
 
 
 def ask(port, path):

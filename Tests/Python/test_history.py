@@ -8,7 +8,7 @@ import time
 import pytest
 from clusters import Nodes
 from conftest import until
-from planted import plant
+from history_fixtures import write_history
 
 DAY = 86_400
 
@@ -60,9 +60,11 @@ def test_a_day_and_a_week_outlast_a_restart_of_all_nodes_and_a_lost_disk(three):
     # Each 10 minutes of a week but for its first hour; since the deploy `charge` is slower, and fails.
     times = range(now - 7 * DAY + 7200, now, 600)
     slow = {"run": 2, "failed_attempts": 1, "error": "PaymentError: card expired"}
-    plant(three.folder / "a", "a", [(at, "charge", "orders", {"completed": 3, **(slow if at >= deploy else {"run": 0.1})}) for at in times],
-          deploys=[(deploy, "shop 42", ["charge"])])
-    plant(three.folder / "b", "b", [(at, "mail", "post", {"completed": 2}) for at in times] + [(at, "", "post", {"waiting": 7}) for at in times])
+    write_history(three.folder / "a", "a",
+                  [(at, "charge", "orders", {"completed": 3, **(slow if at >= deploy else {"run": 0.1})}) for at in times],
+                  deploys=[(deploy, "shop 42", ["charge"])])
+    write_history(three.folder / "b", "b",
+                  [(at, "mail", "post", {"completed": 2}) for at in times] + [(at, "", "post", {"waiting": 7}) for at in times])
 
     def check(node):
         week = three.history(node, back=7 * DAY, by="task_type")
